@@ -1,12 +1,14 @@
 //! Tokio's sockets.
 
 use crate::Tokio;
+use crate::driver_thread::watch_socket;
 use redlock_adapter::sockets::{SockRef, see_off, tune, write};
 use redlock_adapter::task::{BoxFuture, Socket, SupportsStream, Transport};
 use std::any::Any;
 use std::future::{Future as _, poll_fn};
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
+use std::panic::catch_unwind;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -40,13 +42,34 @@ async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-struct Stream<S>(S);
+struct Stream<S> {
+    socket: S,
+    /// The same socket on the application's runtime. Either runtime can report its input.
+    duplicate: Option<TcpStream>,
+}
 
 fn boxed<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(stream: S) -> Box<dyn Socket>
 where
     for<'a> SockRef<'a>: From<&'a S>,
 {
-    Box::new(Stream(stream))
+    Box::new(Stream {
+        duplicate: watch_socket(|| duplicate(&SockRef::from(&stream))),
+        socket: stream,
+    })
+}
+
+/// Registers a second descriptor with the current runtime. It is only read, so its type also serves
+/// a Unix socket.
+fn duplicate(socket: &SockRef<'_>) -> Option<TcpStream> {
+    // Windows lets only one runtime watch a socket.
+    if !cfg!(unix) {
+        return None;
+    }
+
+    // Tokio reports a runtime without I/O only by panicking.
+    let duplicate = socket.try_clone().ok()?;
+    let registered = catch_unwind(|| TcpStream::from_std(duplicate.into()));
+    registered.ok()?.ok()
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for Stream<S>
@@ -54,20 +77,29 @@ where
     for<'a> SockRef<'a>: From<&'a S>,
 {
     fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
-        read(Pin::new(&mut self.0), cx, buffer)
+        if let Some(duplicate) = &mut self.duplicate {
+            match read(Pin::new(duplicate), cx, buffer) {
+                Poll::Ready(Err(error)) if is_shutdown(&error) => self.duplicate = None,
+                Poll::Ready(read) => return Poll::Ready(read),
+                Poll::Pending => {}
+            }
+        }
+
+        // This also registers the waker with the runtime that nothing blocks.
+        read(Pin::new(&mut self.socket), cx, buffer)
     }
 
     fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let written = without_budget(cx, |cx| Pin::new(&mut self.0).poll_write(cx, bytes));
+        let written = without_budget(cx, |cx| Pin::new(&mut self.socket).poll_write(cx, bytes));
         or_write_directly(written, self, bytes)
     }
 
     fn see_off(&mut self) -> bool {
-        see_off(&self.0)
+        see_off(&self.socket)
     }
 
     fn system_socket(&self) -> Option<SockRef<'_>> {
-        Some(SockRef::from(&self.0))
+        Some(SockRef::from(&self.socket))
     }
 }
 
@@ -113,6 +145,11 @@ fn read(
     Poll::Ready(Ok(buffer.filled().len()))
 }
 
+/// Returns whether the socket's runtime has shut down. No error of the system has this kind.
+fn is_shutdown(error: &io::Error) -> bool {
+    error.kind() == ErrorKind::Other
+}
+
 /// Repeats a write that has failed because the runtime has shut down. The system's socket is still
 /// open, so surviving guards can release their locks.
 fn or_write_directly(
@@ -121,7 +158,7 @@ fn or_write_directly(
     bytes: &[u8],
 ) -> Poll<io::Result<usize>> {
     if let Poll::Ready(Err(error)) = &written
-        && error.kind() == ErrorKind::Other
+        && is_shutdown(error)
         && let Some(socket) = socket.system_socket()
     {
         return write(socket, bytes);

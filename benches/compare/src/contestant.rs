@@ -31,7 +31,6 @@ const CONTESTANTS: &[(&str, &[Workload])] = &[
     (label::TOKIO_MULTI, UNCONTENDED),
     (label::TOKIO_DROPPING, &[Throughput]),
     (label::HOLD_MULTI, &[Throughput]),
-    (label::TOKIO_TASK, UNCONTENDED),
     (label::ASYNC_STD, ALL),
     (label::MINIMAL_CURRENT, ALL),
     (label::MINIMAL_MULTI, UNCONTENDED),

@@ -9,7 +9,6 @@ pub(crate) const TOKIO_DROPPING: &str = "redlock-tokio, multi-thread, dropped gu
 pub(crate) const TOKIO_MULTI: &str = "redlock-tokio, multi-thread";
 pub(crate) const HOLD_CURRENT: &str = "redlock-tokio, current-thread, `hold`";
 pub(crate) const HOLD_MULTI: &str = "redlock-tokio, multi-thread, `hold`";
-pub(crate) const TOKIO_TASK: &str = "redlock-tokio, multi-thread, driver as a task";
 pub(crate) const ASYNC_STD: &str = "redlock-async-std";
 pub(crate) const MINIMAL_CURRENT: &str = "Minimal lock on the `redis` crate, current-thread";
 pub(crate) const MINIMAL_MULTI: &str = "Minimal lock on the `redis` crate, multi-thread";

@@ -132,28 +132,6 @@ macro_rules! adapter {
 adapter!(redlock_tokio);
 adapter!(redlock_async_std);
 
-/// A Tokio client that runs its driver as a task on the caller's runtime.
-#[derive(Clone)]
-pub(crate) struct DriverTask(redlock_tokio::Redlock);
-
-impl Locker for DriverTask {
-    type Held = redlock_tokio::Guard;
-
-    async fn connect(urls: &[String]) -> Result<Self, String> {
-        let builder =
-            redlock_tokio::Redlock::builder().spawn_with(|driver| drop(tokio::spawn(driver)));
-        builder.nodes(urls).connect().await.map(Self).map_err(text)
-    }
-
-    async fn acquire(&self, resource: &str, params: Params) -> Result<Self::Held, String> {
-        Locker::acquire(&self.0, resource, params).await
-    }
-
-    async fn release(&self, held: Self::Held) -> Result<(), String> {
-        Locker::release(&self.0, held).await
-    }
-}
-
 impl Locker for redlock_blocking::Redlock {
     type Held = redlock_blocking::Guard;
 

@@ -74,7 +74,6 @@ pub(crate) fn part(role: Role, args: &[String]) -> Result<(), Box<dyn Error>> {
         label::TOKIO_MULTI | label::HOLD_MULTI | label::TOKIO_DROPPING => {
             multi()?.block_on(run::<redlock_tokio::Redlock>(Tokio, job))
         }
-        label::TOKIO_TASK => multi()?.block_on(run::<locker::DriverTask>(Tokio, job)),
         label::MINIMAL_CURRENT => current()?.block_on(run::<peers::Minimal>(Tokio, job)),
         label::MINIMAL_MULTI => multi()?.block_on(run::<peers::Minimal>(Tokio, job)),
         label::MINIMAL_SYNC => smol::block_on(run::<threaded::Threaded>(Threads, job)),

@@ -1,17 +1,26 @@
 //! Wake-up signals and the alarm time of the driver.
 
+use crate::Process;
 use crate::system::sync::{Arc, AtomicBool, AtomicU64, Mutex, Ordering, lock};
 use redlock_core::Instant;
 use std::task::{Wake, Waker};
 
 /// The driver's waker and next wake-up time. The time is written under the hub's mutex.
-#[derive(Debug, Default)]
 pub(crate) struct Wakeup {
     alarm: AtomicU64,
     driver: Mutex<Option<Waker>>,
+    process: Box<dyn Process>,
 }
 
 impl Wakeup {
+    pub(crate) fn new(process: Box<dyn Process>) -> Self {
+        Self {
+            alarm: AtomicU64::default(),
+            driver: Mutex::default(),
+            process,
+        }
+    }
+
     /// Registers the driver's waker.
     pub(crate) fn listen(&self, waker: &Waker) {
         let mut driver = lock(&self.driver);
@@ -38,7 +47,6 @@ impl Wakeup {
 }
 
 /// A waker that records its use, so that the driver polls only signalled connections.
-#[derive(Debug)]
 pub(crate) struct Signal {
     wakeup: Arc<Wakeup>,
     is_set: AtomicBool,
@@ -69,9 +77,38 @@ impl Wake for Signal {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
+        // A forked child's runtime wakes its sockets when it shuts down. The driver's waker is
+        // behind mutexes that may be locked by a thread that the child lacks.
+        if self.wakeup.process.is_forked() {
+            return;
+        }
+
         self.set();
         if let Some(driver) = self.wakeup.driver() {
             driver.wake();
         }
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(loom))]
+mod tests {
+    use super::*;
+
+    struct Child;
+
+    impl Process for Child {
+        fn is_forked(&self) -> bool {
+            true
+        }
+    }
+
+    #[test]
+    fn a_forked_child_wakes_nothing() {
+        let wakeup = Arc::new(Wakeup::new(Box::new(Child)));
+        let signal = Arc::new(Signal::new(wakeup));
+
+        signal.wake_by_ref();
+        assert!(!signal.take());
     }
 }

@@ -7,7 +7,7 @@ use crate::io::lockstep::Lockstep;
 use crate::io::signal::Wakeup;
 use crate::{
     BuildError, CallbackRunner, CallbackThread, Clock, Entropy, Environment, Hub, Process,
-    SystemClock,
+    SystemClock, SystemProcess,
 };
 use redlock_core::{Config, ConfigBuilder};
 use std::fmt;
@@ -50,7 +50,7 @@ impl Setup {
             self.secure = self.default_secure_for(&config)?;
         }
 
-        let wakeup = Arc::new(Wakeup::default());
+        let wakeup = Arc::new(Wakeup::new(Box::new(SystemProcess::default())));
         let mut callbacks: Box<dyn CallbackRunner> = Box::new(CallbackThread::default());
         let mut name = None;
         let mut host = None;

@@ -1,0 +1,147 @@
+//! Shares one driver between a task and a thread that stands by.
+//!
+//! The task saves a thread switch per reply, but its runtime can stop at any moment. Every wake-up
+//! therefore reaches the thread. The thread pauses while the task takes turns, and takes a turn
+//! itself after the first pause without one. No wake-up waits for more than two pauses.
+
+use super::BoxFuture;
+use crate::Process;
+use crate::system::origin::Origin;
+use crate::system::sync::{Arc, AtomicBool, Mutex, Ordering, lock};
+use std::fmt;
+use std::sync::OnceLock;
+use std::task::{Context, Poll, Wake, Waker};
+
+/// A driver that either a task or a thread can poll or drop.
+pub struct Standby {
+    /// `None` once it has completed or was stopped.
+    driver: Mutex<Option<BoxFuture<()>>>,
+    pollers: Arc<Pollers>,
+    /// `pollers` as a waker.
+    waker: Waker,
+    /// Whether the task has started a turn since the thread last looked.
+    has_task_polled: AtomicBool,
+    origin: Origin,
+}
+
+/// The wakers of the thread and the task.
+struct Pollers {
+    thread: OnceLock<Waker>,
+    task: OnceLock<Waker>,
+    wants_task: Box<dyn Fn() -> bool + Send + Sync>,
+}
+
+impl Standby {
+    /// Shares `driver`. The task is woken, and takes a turn, only if `wants_task` returns `true`
+    /// at that time.
+    pub fn new(
+        driver: BoxFuture<()>,
+        process: Box<dyn Process>,
+        wants_task: impl Fn() -> bool + Send + Sync + 'static,
+    ) -> Self {
+        let pollers = Arc::new(Pollers {
+            thread: OnceLock::new(),
+            task: OnceLock::new(),
+            wants_task: Box::new(wants_task),
+        });
+
+        Self {
+            driver: Mutex::new(Some(driver)),
+            waker: Arc::clone(&pollers).into(),
+            pollers,
+            has_task_polled: AtomicBool::new(false),
+            origin: Origin::new(process.into()),
+        }
+    }
+
+    /// Polls the driver, or calls `pause` if the task has done so. `waker` must be the same in
+    /// every call.
+    pub fn poll_on_thread(&self, waker: &Waker, pause: impl FnOnce()) -> Poll<()> {
+        self.pollers.thread.get_or_init(|| waker.clone());
+        let has_task_polled = self.has_task_polled.swap(false, Ordering::AcqRel);
+        if !has_task_polled {
+            return self.poll();
+        }
+
+        // The task's turn may have preceded this wake-up, so the thread must look again.
+        pause();
+        waker.wake_by_ref();
+        Poll::Pending
+    }
+
+    /// Polls the driver. `waker` must be the same in every call.
+    pub fn poll_as_task(&self, waker: &Waker) -> Poll<()> {
+        // A forked child inherits the task. The mutex may be locked by a thread that it lacks.
+        if self.origin.is_copied() {
+            return Poll::Pending;
+        }
+
+        self.pollers.task.get_or_init(|| waker.clone());
+        if !(self.pollers.wants_task)() {
+            return Poll::Pending;
+        }
+
+        self.has_task_polled.store(true, Ordering::Release);
+        self.poll()
+    }
+
+    fn poll(&self) -> Poll<()> {
+        let mut slot = lock(&self.driver);
+        let mut cx = Context::from_waker(&self.waker);
+        if let Some(driver) = &mut *slot
+            && driver.as_mut().poll(&mut cx).is_pending()
+        {
+            return Poll::Pending;
+        }
+
+        self.end(&mut slot);
+        Poll::Ready(())
+    }
+
+    /// Drops the driver, and lets the thread complete. Does nothing in a forked child, where the
+    /// mutex may be locked for ever.
+    pub fn stop(&self) {
+        if !self.origin.is_forked() {
+            self.end(&mut lock(&self.driver));
+        }
+    }
+
+    /// Drops the driver under the mutex, so that the thread's runtime lasts until its final writes
+    /// are done.
+    fn end(&self, slot: &mut Option<BoxFuture<()>>) {
+        if let Some(driver) = slot.take() {
+            self.pollers.wake_thread();
+            drop(driver);
+        }
+    }
+}
+
+impl Pollers {
+    /// A thread without a waker has its first poll still ahead.
+    fn wake_thread(&self) {
+        if let Some(thread) = self.thread.get() {
+            thread.wake_by_ref();
+        }
+    }
+}
+
+impl Wake for Pollers {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        if let Some(task) = self.task.get()
+            && (self.wants_task)()
+        {
+            task.wake_by_ref();
+        }
+        self.wake_thread();
+    }
+}
+
+impl fmt::Debug for Standby {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Standby").finish_non_exhaustive()
+    }
+}
