@@ -40,8 +40,8 @@ fn assert_evicted(error: &AcquireError) {
 #[test]
 fn r37_evicted_lock_is_not_granted_for_its_ttl() {
     let group_with_replicas = format!("{GROUP}?replicas=1");
-    let deployments: [(fn() -> Deployment, &str); 4] = [
-        (Deployment::one_server, "s0"),
+    let deployments = [
+        (Deployment::one_server as fn() -> Deployment, "s0"),
         (Deployment::cluster, "s1"),
         (Deployment::group, GROUP),
         (Deployment::group, &group_with_replicas),
