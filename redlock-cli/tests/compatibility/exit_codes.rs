@@ -36,7 +36,7 @@ fn with_a_working_node() {
             ("status free", 0),
             ("list", 0),
             // Only safe nodes pass, and these have no persistence.
-            ("check", i32::from(matches!(version, Current))),
+            ("check", 1),
             ("unlock busy", 64),
             ("unlock --force --yes data", 64),
             ("unlock --force --yes busy", 0),

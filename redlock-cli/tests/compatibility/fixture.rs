@@ -88,7 +88,11 @@ impl Fleet {
 
     pub(crate) fn command(&self, version: Version, args: &str) -> Command {
         let mut command = version.command(args);
-        command.env("REDLOCK_NODES", version.nodes(&self.servers));
+
+        // The other subcommands print and judge the URLs, so both versions must get the same ones.
+        let acquires = matches!(args.split_whitespace().next(), Some("run" | "acquire"));
+        let style = if acquires { version } else { Version::Released };
+        command.env("REDLOCK_NODES", style.nodes(&self.servers));
         command
     }
 
