@@ -23,6 +23,10 @@ const SHORT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// in that time revives its queue entries.
 const WATCH: Duration = Duration::from_secs(3);
 
+/// A client that sends no attempt, as during a guard, gets no redirect. It notices a cluster's
+/// planned failover only at the next refresh of its slot map, and counts the guard from then (R25).
+const MAP_REFRESH: Duration = Duration::from_secs(10);
+
 /// The operands are indices of jobs or faults, except for the client that resumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Action {
@@ -347,7 +351,12 @@ fn guard_times(script: &Script, site: &Site, world: &World) -> Vec<Duration> {
         return vec![Duration::ZERO; site.len()];
     }
 
-    (0..site.len())
-        .map(|node| guard_time(script.ttl, site.is_cluster(world, node)))
-        .collect()
+    let of_node = |node| {
+        if site.is_cluster(world, node) {
+            MAP_REFRESH + guard_time(script.ttl, true)
+        } else {
+            guard_time(script.ttl, false)
+        }
+    };
+    (0..site.len()).map(of_node).collect()
 }
