@@ -1,7 +1,7 @@
 //! Asks a promoted server for how long it has at least been the primary (R25).
 //!
 //! A promotion disconnects a server's replicas, so it is at least as old as their connections. A key
-//! keeps that age for later clients, also while there is no replica. Its value is the replication ID
+//! keeps that age for later clients, also while there is no replica. Its value has the replication ID
 //! of the promotion, and its TTL counts down from [`MARK_TTL`].
 
 use super::handshake::{Flight, Step};
@@ -21,7 +21,8 @@ const MARK_TTL: Duration = Duration::from_hours(10 * 365 * 24);
 #[derive(Debug)]
 pub(super) struct PromotionQuery {
     key: Vec<u8>,
-    replication_id: String,
+    /// The value of that key for this promotion.
+    value: String,
     /// Whether the key belongs to this promotion, or `None` if it cannot be read.
     is_marked: Option<bool>,
     /// The highest age that the replies prove.
@@ -38,7 +39,8 @@ impl PromotionQuery {
         ];
         let query = Self {
             key,
-            replication_id: replication_id.into(),
+            // The ID alone has the form of a lock token, so tools would list the key as a lock.
+            value: alloc::format!("replid={replication_id}"),
             is_marked: None,
             age: None,
         };
@@ -51,7 +53,7 @@ impl PromotionQuery {
 
     pub(super) fn on_mark(&mut self, reply: &Reply) {
         // A key with another ID has been replicated from an earlier primary.
-        let is_own = reply.as_bytes() == Some(self.replication_id.as_bytes());
+        let is_own = reply.as_bytes() == Some(self.value.as_bytes());
         self.is_marked = (!matches!(reply, Reply::Error(_))).then_some(is_own);
     }
 
@@ -69,11 +71,11 @@ impl PromotionQuery {
         // Clients that write at the same time all store a true lower bound.
         let ttl = MARK_TTL.saturating_sub(self.age.unwrap_or_default());
         let ttl = ttl.as_millis().max(1).to_string();
-        let id = self.replication_id.as_bytes();
+        let value = self.value.as_bytes();
         Some(command::encode(&[
             b"SET",
             &self.key,
-            id,
+            value,
             b"PX",
             ttl.as_bytes(),
         ]))
