@@ -40,6 +40,13 @@ pub(super) fn needed_new_period(
         .filter(|_| !has_quorum_without(services, key, |link| link.guard.is_new_at(time)))
 }
 
+/// Returns whether the servers of `key` that are not new lack a quorum even if all of them are up.
+pub(super) fn has_too_few_old_servers(services: &Services, key: &[u8], time: Instant) -> bool {
+    let links = services.nodes.iter().map(|node| node.link_for(key));
+    let old = links.filter(|link| !link.guard.is_new_at(time));
+    old.count() < services.cx.quorum().needed().into()
+}
+
 /// Returns when a default wait starts again, because the guard has ruled out a quorum in it.
 pub(super) fn restart_of_wait(
     services: &Services,
