@@ -63,7 +63,7 @@ class Host:
             "PYTHONPATH": str(Path(__file__).resolve().parent),
             "PYTHONDONTWRITEBYTECODE": "1",
             "PYTHONUNBUFFERED": "1",
-            "REDLOCK_NODES": url,
+            "REDLOCK_NODES": f"{url}?durable=true",
             "CELERY_BROKER_URL": f"{url}/1",
         }
 

@@ -60,7 +60,7 @@ pub(crate) struct Server {
 }
 
 /// A server that has just started delays a client's first acquire for at most this long.
-const WHILE_NEW: Duration = Duration::from_secs(2);
+const WHILE_NEW: Duration = Duration::from_secs(12);
 
 /// The commands that count as lock traffic. `GET`, `DEL` and `PEXPIRE` are only called by scripts.
 const LOCK_COMMANDS: [&str; 8] = [
