@@ -74,7 +74,7 @@ mod tests {
         assert_eq!(bill(&redlock, MINUTE).await, "too few nodes");
     }
 
-    /// Two processes try to bill 15 s apart, which outlasts the restart guard. The primary crashes just after the first has
+    /// Two processes try to bill 20 s apart, which outlasts the restart guard. The primary crashes just after the first has
     /// started.
     async fn bill_across_a_crash(topology: Topology) -> (&'static str, &'static str) {
         let (here, nodes) = topology.simulated();
@@ -88,7 +88,7 @@ mod tests {
                 Some(redlock_tokio::Event::Acquired { .. })
             ) {}
             nodes.crash_primary("billing", Duration::from_secs(1));
-            sleep(Duration::from_secs(15)).await;
+            sleep(Duration::from_secs(20)).await;
             bill(&there, MINUTE).await
         };
         tokio::join!(bill(&here, MINUTE), crash_and_bill)
