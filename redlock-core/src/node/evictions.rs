@@ -39,7 +39,7 @@ impl Evictions {
         self.count = info.evicted_keys.unwrap_or(self.count);
     }
 
-    /// Stops watching, because the link has reached a server that reports no policy.
+    /// Stops watching, because the server reports no policy or its URL allows evictions.
     pub(crate) const fn stop(&mut self) {
         self.is_possible = false;
         self.policy_due = None;

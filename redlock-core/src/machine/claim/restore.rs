@@ -40,6 +40,15 @@ impl Claim {
         self.terms.drift.ttl_for_validity(left)
     }
 
+    /// Makes restored keys last until the deadline, even if the client closes. The caller has left
+    /// the lock, so its work may continue without it. Does nothing for any other claim.
+    pub(super) fn keep_restored(&mut self, now: Instant) {
+        if self.is_restoring {
+            let end = now.saturating_add(self.ttl_until_deadline(now));
+            self.at_least = self.at_least.max(end.saturating_duration_since(self.start));
+        }
+    }
+
     /// Stops restoring the keys, and lets them expire.
     pub(crate) fn leave_restored(&mut self) {
         self.is_restoring = false;
