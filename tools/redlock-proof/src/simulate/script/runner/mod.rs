@@ -10,7 +10,7 @@ use super::stored::Stored;
 use super::timing::Timing;
 use super::{FOR_EVER, Fault, Kind, Moment, Phase, SHORT_NODE_TIMEOUT, Script};
 use crate::simulate::oracle::{Mark, Oracle};
-use crate::simulate::site::{Site, guard_time};
+use crate::simulate::site::Site;
 use crate::simulate::{Breakage, Dice, Lane, Outcome, Rule, Timeline};
 use redlock_core::{ConfigBuilder, Instant, NodeId};
 use redlock_sim::{Imitation, Link, World};
@@ -22,10 +22,6 @@ const SHORT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How long a run goes on after its last job, fault and `at_least` period. A client that reconnects
 /// in that time revives its queue entries.
 const WATCH: Duration = Duration::from_secs(3);
-
-/// A client that sends no attempt, as during a guard, gets no redirect. It notices a cluster's
-/// planned failover only at the next refresh of its slot map, and counts the guard from then (R25).
-const MAP_REFRESH: Duration = Duration::from_secs(10);
 
 /// The operands are indices of jobs or faults, except for the client that resumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -351,12 +347,6 @@ fn guard_times(script: &Script, site: &Site, world: &World) -> Vec<Duration> {
         return vec![Duration::ZERO; site.len()];
     }
 
-    let of_node = |node| {
-        if site.is_cluster(world, node) {
-            MAP_REFRESH + guard_time(script.ttl, true)
-        } else {
-            guard_time(script.ttl, false)
-        }
-    };
+    let of_node = |node| site.latest_guard_end(world, node, script.ttl);
     (0..site.len()).map(of_node).collect()
 }
