@@ -63,13 +63,18 @@ on_both_backends! {
     r9_a_rejected_login_is_final_and_reports_the_server_error,
 }
 
+/// The tests' servers are new, and a `redis::Client` does not keep the `durable` of their URLs.
+fn without_delay(config: ConfigBuilder) -> ConfigBuilder {
+    config.restart_guard(Duration::ZERO)
+}
+
 fn locks_of(urls: &[String], config: ConfigBuilder) -> Locks {
     let clients: Vec<_> = urls
         .iter()
         .map(|url| redis::Client::open(url.as_str()).unwrap())
         .collect();
     let quick = config.retry_delay(Duration::from_millis(5), Duration::from_millis(20));
-    Locks::over(&clients, quick).unwrap()
+    Locks::over(&clients, without_delay(quick)).unwrap()
 }
 
 fn locks(cluster: &dyn Nodes) -> Locks {
@@ -184,7 +189,7 @@ fn push_messages_wake_a_waiter(backend: Backend) {
             .map(|url| redis::Client::open(url.as_str()).unwrap())
             .collect();
         let patient = Config::builder().retry_delay(20 * SECOND, 20 * SECOND);
-        let mut locks = Locks::over(&clients, patient).unwrap();
+        let mut locks = Locks::over(&clients, without_delay(patient)).unwrap();
 
         for _ in 0..10 {
             let guard = other.acquire("door").lock().unwrap();
