@@ -7,7 +7,7 @@ updates:
     schedule:
       interval: monthly
     versioning-strategy: increase
-    # The adapters support two versions of `metrics`, and a new one is added beside them.
+    # A new version of `metrics` needs an upgrade step for the users' exporters.
     ignore:
       - dependency-name: metrics*
         update-types: [version-update:semver-minor]

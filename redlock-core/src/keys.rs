@@ -90,10 +90,7 @@ pub fn waited_for(queue: &[u8]) -> Option<&[u8]> {
     }
 
     // Otherwise it is the tag itself, as in `{KEY}:`, or it is unchanged.
-    let inside_tag = key
-        .strip_prefix(b"{")
-        .and_then(|key| key.strip_suffix(b"}:"));
-    Some(inside_tag.unwrap_or(key))
+    Some(key.strip_circumfix(b"{", b"}:").unwrap_or(key))
 }
 
 /// Returns whether the key has a non-empty hash tag.

@@ -211,8 +211,8 @@ impl Server {
 
         let mut reply = Vec::new();
         stream.read_to_end(&mut reply)?;
-        let reply = String::from_utf8_lossy(&reply).into_owned();
-        Ok(reply.strip_suffix("+OK\r\n").unwrap_or(&reply).to_owned())
+        let reply = String::from_utf8_lossy_owned(reply);
+        Ok(reply.trim_suffix("+OK\r\n").to_owned())
     }
 }
 

@@ -100,8 +100,7 @@ fn exporter_dashboard_and_alerts_use_the_documented_metrics() -> Result<(), Fail
     BufReader::new(observed.0.stdout.take().ok_or("no pipe")?).read_line(&mut line)?;
     let address = line
         .trim()
-        .strip_prefix("metrics at http://")
-        .and_then(|rest| rest.strip_suffix("/metrics"));
+        .strip_circumfix("metrics at http://", "/metrics");
     let address = address
         .ok_or_else(|| format!("no address in {line:?}"))?
         .to_owned();

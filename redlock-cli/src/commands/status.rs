@@ -381,7 +381,7 @@ pub(super) fn holder_or_readers(by: &StoredValue, found: &[NodeResult<KeyReport>
 
 fn holder(by: &StoredValue) -> String {
     let masked = by.masked();
-    let id = by.id().map(|id| format!(", ID {id}")).unwrap_or_default();
+    let id = by.id().map_or_default(|id| format!(", ID {id}"));
     match by.client_name() {
         Some(name) => format!("{name} (token {masked}{id})"),
         None if by.is_redlock_token() => format!("an unnamed client (token {masked}{id})"),
@@ -568,7 +568,7 @@ fn reader_table(readers: &[Reading]) -> String {
             reader.client.clone().unwrap_or_default(),
             reader.token.clone(),
             reader.held_on.to_string(),
-            left.map(span).unwrap_or_default(),
+            left.map_or_default(span),
             age.map(|age| format!("{} ago", span(age)))
                 .unwrap_or_default(),
         ]);

@@ -194,8 +194,7 @@ mod tests {
         ])
         .unwrap();
 
-        let owners =
-            [0, 1, 2, 3].map(|slot| map.owner(slot).map(ToString::to_string).unwrap_or_default());
+        let owners = [0, 1, 2, 3].map(|slot| map.owner(slot).map_or_default(ToString::to_string));
         assert_eq!(owners, ["seed:7000", "", "[::1]:7000", ""]);
 
         for bad in [

@@ -68,7 +68,7 @@ impl fmt::Debug for HostPort {
 fn canonical(host: &str) -> String {
     match host.parse::<IpAddr>() {
         Ok(ip) => ip.to_string(),
-        Err(_) => host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase(),
+        Err(_) => host.trim_suffix('.').to_ascii_lowercase(),
     }
 }
 

@@ -129,7 +129,7 @@ impl fmt::Debug for Tls {
 
 /// Parses a server name. Strips a trailing dot, because names in certificates have none.
 fn server_name(host: &str) -> Result<ServerName<'static>, TlsError> {
-    let name = host.strip_suffix('.').unwrap_or(host);
+    let name = host.trim_suffix('.');
     ServerName::try_from(name.to_owned()).map_err(|_| TlsError::ServerName(name.to_owned()))
 }
 

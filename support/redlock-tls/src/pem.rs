@@ -44,8 +44,12 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
         return Err(io::Error::new(ErrorKind::FileTooLarge, text));
     }
 
-    // This also decodes UTF-16 that has a byte order mark.
-    let (text, ..) = encoding_rs::UTF_8.decode(&bytes);
+    // Windows PowerShell saves text as UTF-16 with a byte order mark.
+    let text = match bytes[..] {
+        [0xFF, 0xFE, ..] => String::from_utf16le_lossy(&bytes),
+        [0xFE, 0xFF, ..] => String::from_utf16be_lossy(&bytes),
+        _ => String::from_utf8_lossy_owned(bytes),
+    };
 
     // The parser silently skips a section whose `BEGIN` marker does not start a line, which can
     // happen in files that were joined, as by `cat old.pem new.pem`.

@@ -1,7 +1,7 @@
 //! Events that change no call's result, so that operators see them only in the log and the metrics.
 
 use super::{Log, secs, simulated};
-use metrics_0_25::with_local_recorder;
+use metrics::with_local_recorder;
 use metrics_exporter_prometheus::PrometheusBuilder;
 use redlock_sim::{Memory, Topology};
 use redlock_tokio::Redlock;

@@ -55,7 +55,7 @@ pub(super) fn check(command: &[OsString]) -> Result<(), Failure> {
 }
 
 pub(super) fn cannot_run(command: &[OsString], error: &io::Error) -> Failure {
-    let program = command.first().map(OsString::as_os_str).unwrap_or_default();
+    let program = command.first().map_or_default(OsString::as_os_str);
     let (code, cause) = if error.kind() == io::ErrorKind::NotFound {
         let cause = missing_interpreter(program).or_else(|| shell_line(program));
         (exit::NOT_FOUND, cause)

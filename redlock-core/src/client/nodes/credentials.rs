@@ -25,7 +25,7 @@ impl Nodes {
         username: &str,
         password: &str,
     ) {
-        for link_id in self.get(id).map(Node::data_links).unwrap_or_default() {
+        for link_id in self.get(id).map_or_default(Node::data_links) {
             let Some(node) = self.get_mut(id) else { return };
             let link = node.links.get_mut(link_id);
 

@@ -152,7 +152,7 @@ pub(super) fn counted_keys(args: &[Vec<u8>]) -> Option<&[Vec<u8>]> {
 
 /// Returns the command that `args` names, or the server's error reply if it is unknown.
 pub(super) fn lookup(dialect: Dialect, args: &[Vec<u8>]) -> Result<&'static Command, Reply> {
-    let name = args.first().map(Vec::as_slice).unwrap_or_default();
+    let name = args.first().map_or_default(Vec::as_slice);
     let is_container = CONTAINERS
         .iter()
         .any(|container| container.as_bytes().eq_ignore_ascii_case(name));
@@ -188,7 +188,7 @@ fn find(dialect: Dialect, name: &[u8]) -> Option<&'static Command> {
 
 /// Returns the error for an unknown command, which echoes the start of the request.
 pub(super) fn unknown_command(dialect: Dialect, args: &[Vec<u8>]) -> Reply {
-    let name = args.first().map(Vec::as_slice).unwrap_or_default();
+    let name = args.first().map_or_default(Vec::as_slice);
     let rest = args.get(1..).unwrap_or_default();
 
     let mut text = b"ERR unknown command '".to_vec();

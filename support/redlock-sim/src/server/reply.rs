@@ -167,7 +167,7 @@ pub(super) enum Protocol {
 
 /// Reads an integer as servers do: no sign but `-`, no leading zeros, no spaces.
 pub(super) fn parse_integer(bytes: &[u8]) -> Option<i64> {
-    let digits = bytes.strip_prefix(b"-").unwrap_or(bytes);
+    let digits = bytes.trim_prefix(b"-");
     let leading_zero = digits.first() == Some(&b'0') && bytes.len() > 1;
     if digits.is_empty() || leading_zero || !digits.iter().all(u8::is_ascii_digit) {
         return None;

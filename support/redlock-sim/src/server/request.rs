@@ -207,7 +207,7 @@ impl RequestParser {
         };
 
         let line = rest.get(..length).unwrap_or_default();
-        let words = split_words(line.strip_suffix(b"\r").unwrap_or(line));
+        let words = split_words(line.trim_suffix(b"\r"));
         self.at = self.at.saturating_add(length).saturating_add(1);
 
         let Some(words) = words else {

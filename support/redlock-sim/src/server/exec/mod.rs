@@ -36,7 +36,7 @@ pub(super) struct Call<'a> {
 impl<'a> Call<'a> {
     /// Returns the argument at `index`, or an empty one if it is missing. Index 0 is the command.
     pub(super) fn arg(&self, index: usize) -> &'a [u8] {
-        self.args.get(index).map(Vec::as_slice).unwrap_or_default()
+        self.args.get(index).map_or_default(Vec::as_slice)
     }
 
     pub(super) fn args_from(&self, index: usize) -> &'a [Vec<u8>] {

@@ -3,6 +3,7 @@
 use super::stand_ins;
 use anyhow::{Result, ensure};
 use redlock_sim::ManualClock;
+use std::mem::DropGuard;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio_util::task::TaskTracker;
@@ -146,7 +147,11 @@ impl Work {
     pub(super) async fn run(self, fence: Option<u64>) -> Result<()> {
         let result = self.record(fence);
         let duration = self.plan.duration;
-        let _stop = StopOnDrop(self);
+        let _stop = DropGuard::new(self, |work| {
+            if work.plan.yields {
+                work.witness.stop(work.process);
+            }
+        });
 
         tokio::time::sleep(duration).await;
         result
@@ -175,15 +180,5 @@ impl Work {
 
         ensure!(!self.plan.times_out, "the request timed out");
         Ok(())
-    }
-}
-
-struct StopOnDrop(Work);
-
-impl Drop for StopOnDrop {
-    fn drop(&mut self) {
-        if self.0.plan.yields {
-            self.0.witness.stop(self.0.process);
-        }
     }
 }

@@ -39,7 +39,7 @@ impl Oracle {
 
         // The simulated clients have no name of their own, and record no time.
         let rest = value.get(TOKEN_DIGITS..).unwrap_or_default();
-        let name = rest.strip_prefix(READER_FLAG).unwrap_or(rest);
+        let name = rest.trim_prefix(READER_FLAG);
         if name != expected.as_bytes() {
             let text = format!("{} lacks the name {expected:?}", value.escape_ascii());
             self.violations.add(Rule::Interface, text);

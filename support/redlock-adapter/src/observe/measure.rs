@@ -1,17 +1,18 @@
-//! Records engine events through the parent module's version of the `metrics` crate.
+//! Records engine events through the `metrics` crate.
 //!
 //! Resource names are never labels, because their cardinality is unbounded. A test compares the
 //! metric names with `OBSERVABILITY.md`.
 
-use super::metrics::{
+use crate::observe::enabled::Record;
+use crate::observe::tracker::Context;
+use crate::system::callback::contain;
+use metrics::{
     Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
 };
-use crate::observe::enabled::Record;
-use crate::observe::measure::ClientId;
-use crate::observe::tracker::Context;
 use redlock_core::error::{AcquireErrorKind, NodeFault, RoundLoss};
 use redlock_core::{Event, LostReason, ReleaseOutcome};
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 const ACQUIRE: &str = "redlock_acquire_seconds";
@@ -32,6 +33,17 @@ const NODE_FAILURES: &str = "redlock_node_failures_total";
 const NODE_RESTARTS: &str = "redlock_node_restarts_total";
 const NODE_CLOCK_STEPS: &str = "redlock_node_clock_steps_total";
 const NODE_VOTES: &str = "redlock_node_votes_total";
+
+/// One client of this process.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ClientId(u64);
+
+impl Default for ClientId {
+    fn default() -> Self {
+        static CLIENTS: AtomicU64 = AtomicU64::new(0);
+        Self(CLIENTS.fetch_add(1, Ordering::Relaxed))
+    }
+}
 
 fn describe() {
     describe_histogram!(
@@ -149,7 +161,12 @@ fn set_health(node: &str, health: Health, client: ClientId) {
     gauge!(NODE_UP, "node" => node.to_string()).set(if is_up { 1.0 } else { 0.0 });
 }
 
-pub(in crate::observe) fn report(record: &Record, client: ClientId) {
+/// Records an update. A recorder that panics does not affect the client.
+pub(super) fn report(record: &Record, client: ClientId) {
+    contain(|| on_record(record, client));
+}
+
+fn on_record(record: &Record, client: ClientId) {
     match record {
         Record::Opened { nodes } => {
             describe();
