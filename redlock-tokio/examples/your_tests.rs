@@ -74,6 +74,19 @@ mod tests {
         assert_eq!(bill(&redlock, MINUTE).await, "too few nodes");
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn an_eviction_is_an_outage_for_one_ttl() {
+        let (redlock, nodes): (Redlock, _) = simulated(1);
+        let _guard = redlock.acquire("billing").await.unwrap();
+        nodes.evict(0);
+
+        let other: Redlock = nodes.client();
+        assert_eq!(bill(&other, MINUTE).await, "too few nodes");
+
+        sleep(Duration::from_secs(12)).await;
+        assert_eq!(bill(&other, MINUTE).await, "billed");
+    }
+
     /// Two processes try to bill 20 s apart, which outlasts the restart guard. The primary crashes just after the first has
     /// started.
     async fn bill_across_a_crash(topology: Topology) -> (&'static str, &'static str) {

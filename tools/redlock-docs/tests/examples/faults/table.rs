@@ -5,7 +5,7 @@ use super::stage::Outcome;
 use crate::fixtures::{HOUR, MINUTE, SECOND};
 
 /// The blocks that take a lock, but guard no work with it.
-pub(super) const WITHOUT_WORK: [&str; 10] = [
+pub(super) const WITHOUT_WORK: [&str; 7] = [
     // These return a guard, or only show who can get one.
     "lock-lifetime/wait_with_progress",
     "lock-types/lock_accounts",
@@ -13,10 +13,7 @@ pub(super) const WITHOUT_WORK: [&str; 10] = [
     "own-loop/lock_once",
     "services/check_ready",
     // These are tests, with faults of their own.
-    "testing-your-code/a_failover_can_lose_the_lock",
     "testing-your-code/a_paused_holder_is_rejected",
-    "testing-your-code/an_eviction_is_an_outage",
-    "testing-your-code/locks_work_again_after_an_outage",
     "testing-your-code/workers_take_turns",
 ];
 
