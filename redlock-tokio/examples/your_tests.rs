@@ -81,10 +81,11 @@ mod tests {
         nodes.evict(0);
 
         let other: Redlock = nodes.client();
-        assert_eq!(bill(&other, MINUTE).await, "too few nodes");
+        let refused = other.try_acquire("billing").await;
+        assert!(refused.is_err_and(|error| error.is_no_quorum()));
 
         sleep(Duration::from_secs(12)).await;
-        assert_eq!(bill(&other, MINUTE).await, "billed");
+        assert!(other.try_acquire("billing").await.is_ok());
     }
 
     /// Two processes try to bill 20 s apart, which outlasts the restart guard. The primary crashes just after the first has
