@@ -74,6 +74,20 @@ mod tests {
         assert_eq!(bill(&redlock, MINUTE).await, "too few nodes");
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn an_eviction_is_an_outage_for_one_ttl() {
+        let (redlock, nodes): (Redlock, _) = simulated(1);
+        let _guard = redlock.acquire("billing").await.unwrap();
+        nodes.evict(0);
+
+        let other: Redlock = nodes.client();
+        let refused = other.try_acquire("billing").await;
+        assert!(refused.is_err_and(|error| error.is_no_quorum()));
+
+        sleep(Duration::from_secs(12)).await;
+        assert!(other.try_acquire("billing").await.is_ok());
+    }
+
     /// Two processes try to bill 20 s apart, which outlasts the restart guard. The primary crashes just after the first has
     /// started.
     async fn bill_across_a_crash(topology: Topology) -> (&'static str, &'static str) {
