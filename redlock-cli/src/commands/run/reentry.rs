@@ -6,6 +6,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
+use redlock_blocking::config::Address;
 use redlock_blocking::{Fence, Guard};
 use rustix::io::Errno;
 
@@ -29,7 +30,7 @@ pub(super) fn describe(plan: &Plan, guard: &Guard) -> HeldLock {
 /// Identifies a lock by its nodes and key. If another build hashes differently, a nested run merely
 /// waits.
 fn lock_id(plan: &Plan, resource: &[u8]) -> u64 {
-    let mut nodes: Vec<String> = plan.nodes.iter().map(ToString::to_string).collect();
+    let mut nodes: Vec<String> = plan.nodes.iter().map(Address::label).collect();
     nodes.sort_unstable();
 
     let prefix = plan.args.lock.named.key_prefix.as_deref();
