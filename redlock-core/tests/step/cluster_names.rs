@@ -21,9 +21,7 @@ fn r23_unix_socket_to_a_sharded_cluster_needs_a_tagged_prefix() {
     let connect = |prefix: &'static str| {
         let config = Config::builder()
             .node("unix:///run/redis.sock")
-            .key_prefix(prefix)
-            .watch_clocks(false)
-            .wake_ups(false);
+            .key_prefix(prefix);
         let mut harness = Harness::from_config(config.build().unwrap());
         harness.connect_node_as(0, ServerKind::ClusterMember(3));
         harness.clear();

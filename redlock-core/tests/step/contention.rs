@@ -12,10 +12,7 @@ const NODES: usize = 3;
 fn contend(seed: u64, clients: usize) -> World {
     let mut world = world_with_servers(seed, NODES, Dialect::Redis84);
 
-    let config = Config::builder()
-        .nodes(["s0", "s1", "s2"])
-        .wake_ups(false)
-        .watch_clocks(false);
+    let config = Config::builder().nodes(["s0", "s1", "s2"]).wake_ups(false);
     for client in 0..clients {
         world.add_routing_client(config.clone().build().unwrap());
         for index in 0..NODES {

@@ -1,6 +1,6 @@
 //! Links whose round trip exceeds half the node timeout of 500 ms.
 
-use crate::harness::{DRIFT, WorldExt, granted, ms, node, world_with_servers};
+use crate::harness::{WorldExt, granted, ms, node, world_with_servers};
 use redlock_core::{AcquireRequest, Config, Event};
 use redlock_sim::topology::host;
 use redlock_sim::{Condition, Dialect, Link, World};
@@ -18,12 +18,7 @@ fn world(round_trips: &[u64]) -> World {
         world.set_link(CLIENT, node(index), link);
     }
 
-    world.add_clients(
-        1,
-        Config::builder()
-            .drift(DRIFT)
-            .nodes((0..round_trips.len()).map(host)),
-    );
+    world.add_clients(1, Config::builder().nodes((0..round_trips.len()).map(host)));
     world.run_for(ms(3_000));
     world
 }
@@ -49,7 +44,7 @@ fn r10_fenced_lock_is_granted_and_valid_from_its_first_byte() {
         panic!("{event}")
     };
     assert_eq!(world.local_now(CLIENT), start + ms(280 + 260));
-    assert_eq!(deadline, start + ms(9_898));
+    assert_eq!(deadline, start + ms(8_998));
 }
 
 /// The near nodes start the confirmation before the distant one has answered the join.

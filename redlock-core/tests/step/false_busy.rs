@@ -139,7 +139,9 @@ fn r35_distant_contenders_never_all_find_a_free_lock_busy() {
 /// the opposite order, so all would skip their work.
 #[test]
 fn r35_polling_wait_that_ends_in_a_split_vote_is_not_busy_because_of_earlier_refusals() {
-    let mut harness = Harness::single_attempt(2);
+    let mut harness = Harness::with(2, |config| {
+        config.wake_ups(false).retry_delay(ms(2_000), ms(2_000))
+    });
     let request = harness.request("job").wait(ms(1_000));
     harness.acquire(request);
     harness.reply_all(NIL);

@@ -23,7 +23,7 @@ fn set_round_trip(world: &mut World, client: usize, index: u8, round_trip: Durat
 /// different nodes, so simultaneous attempts split the vote.
 fn world(seed: u64, clients: usize, config: ConfigBuilder) -> World {
     let mut world = world_with_servers(seed, 3, Dialect::Redis84);
-    world.add_clients(clients, config.watch_clocks(false));
+    world.add_clients(clients, config);
     world.run_for(ms(1_000));
 
     for client in 0..clients {

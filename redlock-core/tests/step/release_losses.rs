@@ -262,7 +262,8 @@ fn r19_a_slow_reply_to_the_attempt_is_no_evidence_of_a_loss() {
 /// The release waits for node 0, whose reply could still show a loss.
 #[test]
 fn r19_a_confirmed_release_does_not_expire_while_it_waits_for_a_silent_node() {
-    let (mut harness, lock) = hold_on_two_nodes(|request| request.ttl(ms(200)).at_least(ms(200)));
+    let (mut harness, lock) =
+        hold_on_two_nodes(|request| request.ttl(ms(200)).at_least(ms(200)).no_renewal());
     let deadline = harness.deadline(lock);
     harness.advance_to(deadline - 5);
     harness.reply(2, NIL);

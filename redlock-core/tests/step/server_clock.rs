@@ -3,12 +3,6 @@
 use crate::harness::*;
 use redlock_core::Event;
 
-fn time(millis: u64) -> Vec<u8> {
-    let secs = bulk(&(millis / 1_000).to_string());
-    let micros = bulk(&(millis % 1_000 * 1_000).to_string());
-    format!("*2\r\n{secs}{micros}").into_bytes()
-}
-
 const DENIED: &[u8] = b"-NOPERM this user has no permissions to run the 'time' command\r\n";
 
 /// Runs a refused acquire at `millis` and answers `TIME` with each node's time or an error. Returns
@@ -50,7 +44,9 @@ fn exchange(harness: &mut Harness, millis: u64, times: Result<[u64; 3], &[u8]>) 
 }
 
 fn watching() -> Harness {
-    Harness::with(3, |config| config.watch_clocks(true))
+    let mut harness = Harness::new(3);
+    harness.shows_clock_checks = true;
+    harness
 }
 
 #[test]
@@ -60,7 +56,11 @@ fn time_is_sent_with_other_commands_every_10_s() {
     let batches = exchange(&mut harness, 1_000, Ok([0; 3]));
     assert_eq!(batches[..2], ["SET orders T1 NX PX 10000", "TIME"]);
     let payloads = harness.payloads(0);
-    assert_eq!(decode(&payloads[0]).len(), 2, "one payload");
+    assert_eq!(
+        decode(&payloads[0]).len(),
+        3,
+        "one payload, with `SUBSCRIBE`"
+    );
     let usual = [
         "SET orders T2 NX PX 10000",
         "DELIFEQ orders T2",
@@ -94,7 +94,7 @@ fn clock_step_is_reported_with_its_size() {
         };
         assert_eq!((*stepped, *is_forward), (node(of), forward));
         let by = by.as_millis();
-        assert!(by <= secs * 1_000 && by >= secs * 1_000 - 100, "{by} ms");
+        assert_eq!(by, secs * 1_000 - 1_000, "less the drift of 10 s");
     }
 }
 
@@ -142,7 +142,8 @@ fn denied_time_is_repeated_for_a_new_user() {
 #[test]
 fn only_a_restarted_server_is_sampled_early() {
     for is_restart in [false, true] {
-        let mut harness = Harness::with(3, |config| config.watch_clocks(true).restart_guard(ms(0)));
+        let mut harness = Harness::with(3, |config| config.restart_guard(ms(0)));
+        harness.shows_clock_checks = true;
         exchange(&mut harness, 1_000, Ok([0; 3]));
         if is_restart {
             harness.restart(0);

@@ -12,7 +12,8 @@ const READ_LIMIT: usize = 1_000;
 /// A driver whose clock advances with the work that it does.
 struct BusyDriver {
     harness: Harness,
-    /// The time for writing a command or reading a reply. At 260 µs, the renewals take all the time.
+    /// The time for writing a command or reading a reply. At 236 µs, the renewals take all the
+    /// time.
     cost: Duration,
     /// The number of unread replies per node.
     unread: Vec<usize>,
@@ -120,7 +121,7 @@ fn r16_paused_client_catches_up_on_renewals() {
 /// The load is 1.1, the most that the manual allows.
 #[test]
 fn r29_client_that_cannot_keep_up_renews_later() {
-    let mut driver = BusyDriver::new(Duration::from_micros(286));
+    let mut driver = BusyDriver::new(Duration::from_micros(260));
     driver.advance_until(at(60_000));
     driver.assert_undisturbed();
 }

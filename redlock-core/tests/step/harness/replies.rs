@@ -44,6 +44,13 @@ pub(crate) fn counters(counters: &[u64]) -> Vec<u8> {
     format!("*{}\r\n{texts}", counters.len()).into_bytes()
 }
 
+/// Returns the reply to `TIME`.
+pub(crate) fn time(millis: u64) -> Vec<u8> {
+    let secs = bulk(&(millis / 1_000).to_string());
+    let micros = bulk(&(millis % 1_000 * 1_000).to_string());
+    format!("*2\r\n{secs}{micros}").into_bytes()
+}
+
 /// Returns the reply to `HELLO 3`.
 pub(crate) fn hello(server: &str, version: &str) -> Vec<u8> {
     hello_in("standalone", server, version)

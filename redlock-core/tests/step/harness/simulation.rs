@@ -27,7 +27,7 @@ pub(crate) fn five_node_world(clients: usize, latency: Duration) -> World {
     world.set_default_link(far);
     world.disable_server_logs();
 
-    world.add_clients(clients, Config::builder().nodes(nodes).drift(super::DRIFT));
+    world.add_clients(clients, Config::builder().nodes(nodes));
     world.run_for(ms(500));
     world
 }

@@ -164,7 +164,7 @@ fn last_in_server_queue(case: &mut Case) -> usize {
 
 fn extension(case: &mut Case) -> usize {
     case.server(|server, now| server.pause_for(ms(300), now));
-    let request = case.request(&["job"]).min_validity(ms(11_700));
+    let request = case.request(&["job"]).min_validity(ms(10_620));
     case.acquire(request)
 }
 
