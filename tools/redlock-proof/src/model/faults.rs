@@ -4,7 +4,7 @@
 //! shipped code is the same in all models.
 
 use super::configs::{ALL, Model, Plan, Start};
-use super::models::{FENCED, GRANT, GRANTS, HOLDER, RIVAL, moved};
+use super::models::{FENCED, GRANT, GRANTS, HOLDER, RIVAL, moved, restore};
 use super::properties::Property;
 
 /// A protocol error, or a broken assumption about nodes and clocks.
@@ -32,6 +32,12 @@ pub enum Fault {
     EarlyRestart,
     /// A node that lost its keys restarts immediately (against R25).
     ImmediateRestart,
+    /// The claims are not told that a server has restarted, and restore no key (against R25).
+    RestartIgnored,
+    /// A restored key expires one tick before the deadline (against R25).
+    RestoredTooBriefly,
+    /// The release of a lost lock leaves its restored key (against R25).
+    RestoredKeyKept,
     /// A detached lock is adopted by extending it instead of replacing its token (against R8).
     AdoptedByExtending,
     /// A check that finds the token counts as an extension (against R14).
@@ -272,6 +278,21 @@ fn models() -> Vec<(Fault, Property, Model)> {
             },
         ),
         (Fault::ImmediateRestart, Property::Exclusion, restarts),
+        (
+            Fault::RestartIgnored,
+            Property::Restored,
+            restore::one_node(),
+        ),
+        (
+            Fault::RestoredTooBriefly,
+            Property::Restored,
+            restore::one_node(),
+        ),
+        (
+            Fault::RestoredKeyKept,
+            Property::CleanUp,
+            restore::one_node(),
+        ),
         (
             Fault::AdoptedByExtending,
             Property::Exclusion,

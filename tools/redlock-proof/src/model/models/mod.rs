@@ -4,6 +4,7 @@ mod fences;
 mod locks;
 pub(super) mod moved;
 mod queue;
+pub(super) mod restore;
 
 use super::configs::{Model, Plan};
 use super::properties::Met;
@@ -52,6 +53,8 @@ pub fn models() -> Vec<Model> {
         moved::swap(),
         moved::fence(),
         moved::queue(),
+        restore::majority(),
+        restore::one_node(),
         queue::handover(),
         queue::expiry(),
         queue::refresh(),
@@ -167,6 +170,10 @@ pub fn deep_models() -> Vec<Model> {
         Model {
             horizon: 2,
             ..restart_at_once()
+        },
+        Model {
+            horizon: 2,
+            ..restore::majority()
         },
         watch_rival,
         moved_any_order,

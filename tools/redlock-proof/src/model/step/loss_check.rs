@@ -6,6 +6,7 @@ use crate::model::faults::Fault;
 use crate::model::properties::Met;
 use crate::model::state::{Command, Input, Request, node_id};
 use redlock_core::internals::machine::{Answer, Verb};
+use std::time::Duration;
 
 impl Step<'_, '_> {
     pub(super) fn send_loss_check(&mut self, client: usize, node: usize) {
@@ -15,6 +16,7 @@ impl Step<'_, '_> {
                 attempt: to_u8(attempt),
                 request: Request::LossCheck,
                 fence: 0,
+                keep_for: Duration::ZERO,
             };
             self.link(client, node).sent.push(check);
         }

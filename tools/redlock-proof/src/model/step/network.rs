@@ -180,6 +180,8 @@ impl Step<'_, '_> {
             }
         }
 
+        self.report_restart(client, node);
+
         let owes = |step: &Self, attempt: usize| {
             step.world
                 .view(&step.state.slots[client][attempt])

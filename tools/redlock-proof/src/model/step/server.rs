@@ -30,6 +30,11 @@ impl Step<'_, '_> {
             self.state.servers[server].key = None;
         }
 
+        if self.is_guarded(server, client, command) {
+            self.met(Met::GuardRejected);
+            return Answer::NotApplied;
+        }
+
         let verb = match command.request {
             Request::Claim(Verb::Check) | Request::LossCheck => {
                 return self.check_token(server, client, command);
@@ -73,12 +78,19 @@ impl Step<'_, '_> {
             }
             Verb::Set | Verb::Repair { .. } if key.is_some() => false,
             Verb::Set => self.set(client, node, command.attempt, set_ttl, late),
+            Verb::Repair { ttl } if self.is_restoring(client, &command) => {
+                self.met(Met::KeyRestored);
+                self.set(client, node, command.attempt, ttl, late)
+            }
             Verb::Repair { ttl } => self.set(client, node, command.attempt, ttl, late),
             Verb::Extend { .. } | Verb::Confirm if !is_owner => false,
             Verb::Extend { ttl, .. } => self.set_expiry(server, ttl),
             Verb::Confirm => self.set_expiry(server, set_ttl),
             // These were all handled above.
             Verb::Raise { .. } | Verb::Check | Verb::Enqueue | Verb::Refresh { .. } => false,
+            Verb::Release if !command.keep_for.is_zero() => {
+                is_owner && self.set_expiry(server, command.keep_for)
+            }
             Verb::Release => {
                 self.leave_queue(server, client, command.attempt);
                 if is_owner {
@@ -149,6 +161,7 @@ impl Step<'_, '_> {
             attempt,
             request: Request::Claim(Verb::Release),
             fence: 0,
+            keep_for: Duration::ZERO,
         };
         let link = self.peek(client, node);
         let orphan = late && cleaned && !link.sent.contains(&release);
@@ -201,6 +214,10 @@ impl Step<'_, '_> {
     }
 
     pub(super) fn restart(&mut self, server: usize) {
+        if self.state.work.iter().any(Option::is_some) {
+            self.met(Met::RestartedWhileRestoring);
+        }
+
         self.lose_data(server);
         let model = self.world.model;
         if model.delays_restart {
@@ -208,9 +225,12 @@ impl Step<'_, '_> {
             self.state.servers[server].down_until = self.state.time + model.longest_ttl() - early;
         }
 
+        self.state.servers[server].is_guarded = model.guards_restarts;
+
         let to = model.break_to.first().copied().unwrap_or(LinkStatus::Down);
         for (client, node) in link_indices().filter(|(_, node)| model.server_of(*node) == server) {
             self.break_link(client, node, to, false);
+            self.link(client, node).has_restarted = model.guards_restarts;
             // A restart also discards the commands of earlier dead connections.
             self.link(client, node).late.clear();
         }
