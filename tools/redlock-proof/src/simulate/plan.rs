@@ -33,9 +33,9 @@ pub enum Breakage {
     PausedCleanup,
     /// As the first holder sends its release, servers lose its keys or get its vanished keys back.
     MisleadingServers,
-    /// Clients are told that servers without persistence are durable.
+    /// The URLs of servers without persistence have `durable=true`.
     FalseDurability,
-    /// Clients are told to ignore evictions.
+    /// The URLs have `eviction=allow`.
     IgnoredEvictions,
     /// Servers hide their promotions, and rivals are new nevertheless.
     HiddenPromotions,
