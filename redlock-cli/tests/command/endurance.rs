@@ -8,6 +8,7 @@ use std::process::Stdio;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use redlock_blocking::config::Drift;
 use redlock_test::{RealCluster, RealServer, Reply, programs};
 
 use crate::support::{Outcome, Running, outcome, redlock};
@@ -132,21 +133,23 @@ impl Job {
     /// The key's TTL alone proves too little, because a renewal without acknowledgements also sets
     /// it.
     fn await_full_lease(&mut self, round: u32, servers: &[&RealServer]) {
-        let full = self.ttl * 9 / 10;
         for _ in servers {
             self.read_to("restarted or failed over");
         }
         let validity = humantime::parse_duration(&self.read_to("it is valid for ")).unwrap();
-        assert!(validity >= full, "round {round}:\n{}", self.log.join("\n"));
+        // The log omits fractions of a second, and the renewal itself takes some time.
+        let least = Drift::DEFAULT.validity(self.ttl) * 10 / 11;
+        assert!(validity >= least, "round {round}:\n{}", self.log.join("\n"));
 
-        let full = i64::try_from(full.as_millis()).unwrap();
+        let full = i64::try_from((self.ttl * 9 / 10).as_millis()).unwrap();
         converge("every server has the key", || {
             servers
                 .iter()
                 .all(|it| it.integer(&["PTTL", "job"]) >= full)
         });
 
-        let rival = run_on(&self.url, "run --wait 0 job -- true");
+        // With its guard, the rival would send no attempt, which proves nothing about the key.
+        let rival = run_on(&self.url, "run --restart-guard 0 --wait 0 job -- true");
         assert_eq!(rival.code, Some(75), "round {round}: {rival:?}");
     }
 
