@@ -11,6 +11,11 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+/// How long IPv4 addresses wait for the IPv6 ones. Some servers ignore that query, and its timeout
+/// would use up the time to connect.
+const IPV6_WAIT: Duration = Duration::from_secs(1);
 
 /// The addresses of a name. It is empty if a server has answered that there are none.
 pub(super) type Answer = Result<Vec<IpAddr>, NetError>;
@@ -52,7 +57,13 @@ impl Server {
     pub(super) async fn ask(self: &Arc<Self>, name: &Name) -> Answer {
         let ipv6 = tokio::spawn(Arc::clone(self).query_ipv6(name.clone()));
         let ipv4 = self.query(name, RecordType::A).await;
-        let ipv6 = ipv6.await.map_err(io::Error::from)?;
+
+        let has_ipv4 = matches!(&ipv4, Ok(Records::Addresses(ips)) if !ips.is_empty());
+        let limit = if has_ipv4 { IPV6_WAIT } else { Duration::MAX };
+        let ipv6 = match tokio::time::timeout(limit, ipv6).await {
+            Ok(ended) => ended.map_err(io::Error::from)?,
+            Err(_) => Err(NetError::Timeout),
+        };
 
         let mut ips = Vec::new();
         let mut is_unknown = false;
@@ -124,6 +135,11 @@ fn records_of(response: &DnsResponse) -> Result<Records, NetError> {
     }
 
     let records = response.answers.iter();
-    let ips = records.filter_map(|record| record.data.ip_addr());
-    Ok(Records::Addresses(ips.collect()))
+    let ips: Vec<IpAddr> = records.filter_map(|record| record.data.ip_addr()).collect();
+
+    // The name exists, so the search must not go on to another host's name.
+    if ips.is_empty() && !response.answers.is_empty() {
+        return Err("the name is an alias, and the server gave no address for it".into());
+    }
+    Ok(Records::Addresses(ips))
 }

@@ -2,7 +2,8 @@
 
 use super::*;
 use hickory_resolver::proto::op::{Message, ResponseCode};
-use hickory_resolver::proto::rr::{Record, RecordType};
+use hickory_resolver::proto::rr::rdata::CNAME;
+use hickory_resolver::proto::rr::{RData, Record, RecordType};
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::sync::Mutex;
@@ -21,6 +22,8 @@ const SEARCH: &str = "search a.test b.test";
 #[derive(Clone, Copy, Debug)]
 enum Reply {
     Address(IpAddr),
+    /// A `CNAME` record, without the records of its target.
+    Alias,
     Code(ResponseCode),
     /// An empty response from a server that does not offer recursion.
     NoRecursion,
@@ -134,6 +137,10 @@ impl Mock {
                 response.add_answer(Record::from_rdata(name, 60, ip.into()));
             }
             Reply::Address(_) => {}
+            Reply::Alias => {
+                let target = CNAME(Name::from_ascii("target.test.").unwrap());
+                response.add_answer(Record::from_rdata(name, 60, RData::CNAME(target)));
+            }
             Reply::Code(code) => response.metadata.response_code = code,
             Reply::NoRecursion => response.metadata.recursion_available = false,
             Reply::Truncated => response.metadata.truncation = true,
@@ -271,10 +278,35 @@ fn both_address_families_are_found() {
         ),
         (Reply::Address(PRIVATE), failure, vec![PRIVATE]),
         (failure, Reply::Address(ipv6), vec![ipv6]),
+        (Reply::Address(PRIVATE), Reply::Alias, vec![PRIVATE]),
+        (Reply::Alias, Reply::Address(ipv6), vec![ipv6]),
     ] {
         let server = Mock::start(move |_, kind| if kind == RecordType::A { a } else { aaaa });
         assert_eq!(look_up(&settings(&[&server], ""), "x.").unwrap(), expected);
     }
+}
+
+#[test]
+fn an_ipv4_address_does_not_wait_for_the_timeout_of_the_other_family() {
+    let server = Mock::start(|_, kind| {
+        if kind == RecordType::A {
+            Reply::Address(PRIVATE)
+        } else {
+            Reply::Silence
+        }
+    });
+    assert_eq!(look_up(&settings(&[&server], ""), "x.").unwrap(), [PRIVATE]);
+}
+
+#[test]
+fn an_alias_without_an_address_does_not_lead_to_a_later_search_domain() {
+    let server = Mock::start(|name, _| match name {
+        "x.a.test." => Reply::Alias,
+        _ => Reply::Address(PUBLIC),
+    });
+
+    let error = look_up(&settings(&[&server], SEARCH), "x").unwrap_err();
+    assert!(error.to_string().contains("is an alias"), "{error}");
 }
 
 #[test]
@@ -414,7 +446,7 @@ fn no_aaaa_asks_only_for_ipv4_addresses() {
         if kind == RecordType::A {
             Reply::Address(PRIVATE)
         } else {
-            Reply::Silence
+            Reply::Address(Ipv6Addr::LOCALHOST.into())
         }
     });
 
