@@ -20,6 +20,16 @@ fn evict(net: &mut Deployment) {
     });
 }
 
+/// Like [`evict`], but spares the lock [`NAME`].
+fn evict_others(net: &mut Deployment) {
+    let now = net.world.now();
+    let value = net.world.servers()[0].value(b"b", now).unwrap().to_vec();
+    evict(net);
+    net.server(0, |server, now| {
+        server.put(b"b", &value, Some(ms(10_000)), now)
+    });
+}
+
 fn infos(net: &Deployment) -> usize {
     let log = net.world.servers()[0].log();
     log.iter().filter(|entry| entry.is("info")).count()
@@ -109,18 +119,37 @@ fn r37_renewals_and_releases_continue() {
     let client = net.connect("s0");
     let lock = net.lock(client, NAME).unwrap();
 
-    // The eviction spares this lock.
-    let now = net.world.now();
-    let value = net.world.servers()[0].value(b"b", now).unwrap().to_vec();
-    evict(&mut net);
-    net.server(0, |server, now| {
-        server.put(b"b", &value, Some(ms(10_000)), now)
-    });
+    evict_others(&mut net);
     assert_evicted(&net.lock(client, "other").unwrap_err());
 
     net.run(10_500);
     assert!(net.is_held(client, lock));
     net.release(client, lock);
+}
+
+#[test]
+fn r37_detached_lock_that_was_spared_is_adopted() {
+    let mut net = evicting(Deployment::one_server());
+    let holder = net.connect("s0");
+    let lock = net.lock(holder, NAME).unwrap();
+    let token = net.client(holder, |client, now| client.detach(lock, now).unwrap());
+    evict_others(&mut net);
+
+    let heir = net.connect("s0");
+    assert_evicted(&net.lock(heir, "other").unwrap_err());
+    let request = AcquireRequest::adopt(&token, net.world.entropy());
+    net.world.acquire(heir, request.try_once());
+    net.acquired(heir).unwrap();
+}
+
+#[test]
+fn r28_count_of_evictions_does_not_stand_in_for_the_replicas() {
+    let mut net = evicting(Deployment::group());
+    let client = net.connect(&format!("{GROUP}?replicas=1"));
+    net.perform(Step::Stop(1));
+    net.perform(Step::Stop(2));
+
+    assert_contains!(net.lock(client, NAME).unwrap_err(), "replica");
 }
 
 #[test]
@@ -140,10 +169,12 @@ fn r37_vote_does_not_count_without_the_count() {
     let mut net = evicting(Deployment::one_server());
     let client = net.connect("s0");
     net.server(0, |server, _| server.fail_next("info", "ERR not now"));
+    let connections = net.world.network().open_connections(client);
 
     assert_contains!(net.lock(client, NAME).unwrap_err(), "not now");
     net.run(100);
     net.lock(client, NAME).unwrap();
+    assert_eq!(net.world.network().open_connections(client), connections);
 }
 
 #[test]
@@ -174,6 +205,31 @@ fn r37_server_that_cannot_evict_is_asked_only_for_its_policy() {
     }
     // The handshake, and then one request every 10 s.
     assert_eq!(infos(&net), 3);
+}
+
+#[test]
+fn r37_renewals_do_not_ask_for_the_policy() {
+    let mut net = Deployment::one_server();
+    let client = net.connect("s0");
+    net.lock(client, NAME).unwrap();
+
+    let before = infos(&net);
+    net.run(60_000);
+    assert_eq!(infos(&net), before);
+}
+
+#[test]
+fn r37_simultaneous_attempts_share_one_request_for_the_policy() {
+    let mut net = Deployment::one_server();
+    let client = net.connect("s0");
+    net.run(60_000);
+
+    let before = infos(&net);
+    for index in 0..20 {
+        net.start(client, &format!("door-{index}"), |request| request);
+    }
+    net.run(100);
+    assert_eq!(infos(&net), before + 1);
 }
 
 #[test]
