@@ -138,7 +138,7 @@ impl Run<'_> {
     fn restart_empty(&mut self) {
         self.site
             .with_data_servers(&mut self.world, |server, _| server.stop());
-        self.pass_up_to(self.ttl / 4);
+        self.pass_up_to(self.ttl / 2);
 
         if self.loss == Loss::CrashWithDenial {
             self.count("INFO denied after a crash");

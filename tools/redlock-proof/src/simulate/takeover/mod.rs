@@ -331,5 +331,6 @@ impl Run<'_> {
             let text = format!("client {client} got the lock before {:?}", self.deadline);
             self.oracle.violations.add(Rule::Exclusion, text);
         }
+        self.check_exclusion_of_rivals();
     }
 }

@@ -5,6 +5,7 @@ use super::losses::Loss;
 use super::{HOLDER, Holder, NAMES, Run};
 use crate::simulate::{Rule, Topology};
 use redlock_core::{AcquireRequest, Config, Instant};
+use redlock_sim::Belief;
 use std::time::Duration;
 
 /// The longest time from a server's return until every client has seen it: two backoffs (R23), and
@@ -53,11 +54,27 @@ impl Run<'_> {
             if let Some(rival) = idle.take_if(|_| new == 0 || self.dice.chance(50)) {
                 self.compete(rival);
             } else {
-                new -= 1;
-                self.count("takeover: new rival");
-                let rival = self.add_client()?;
-                self.compete(rival);
+                // Simultaneous attempts get in the way of a holder that restores its key.
+                let count = self.dice.pick(&[1, new]);
+                new -= count;
+                self.start_new_rivals(count)?;
             }
+        }
+        Some(())
+    }
+
+    /// Starts new clients, which acquire together, either at once or after connecting.
+    fn start_new_rivals(&mut self, count: usize) -> Option<()> {
+        self.count("takeover: new rival");
+        let rivals: Vec<usize> = (0..count)
+            .map(|_| self.add_client())
+            .collect::<Option<_>>()?;
+
+        if self.dice.chance(40) {
+            self.pass_up_to(self.ttl / 4);
+        }
+        for rival in rivals {
+            self.compete(rival);
         }
         Some(())
     }
@@ -77,6 +94,24 @@ impl Run<'_> {
             let is_shared = !self.is_shared && self.dice.chance(25);
             let request = self.add_options(request, is_shared);
             self.acquire(client, request, entropy);
+        }
+    }
+
+    /// Checks that only readers among the rivals hold a name together.
+    pub(super) fn check_exclusion_of_rivals(&mut self) {
+        for name in NAMES {
+            let mut rivals = self.world.holders(name.as_bytes());
+            rivals.retain(|it| it.client != HOLDER);
+
+            let is_reader = |rival: &Belief| {
+                let client = self.world.client(rival.client);
+                let view = client.and_then(|client| client.lock(rival.lock));
+                view.is_some_and(|view| view.is_shared())
+            };
+            if rivals.len() > 1 && !rivals.iter().all(is_reader) {
+                let text = format!("two rivals hold {name}: {rivals:?}");
+                self.oracle.violations.add(Rule::Exclusion, text);
+            }
         }
     }
 
