@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use redlock_core::error::NodeFault;
-use redlock_core::internals::{Greeting, Guard, History, LockTerms};
+use redlock_core::internals::{Greeting, History, LockTerms, Quarantine};
 use redlock_core::{Address, Config, Instant};
 
 /// What a handshake has shown about the locks that a server may have lost.
@@ -35,7 +35,7 @@ impl GuardEvidence {
 
         let mut history = History::default();
         history.by_sentinels = self.by_sentinels;
-        let mut guard = Guard::default();
+        let mut guard = Quarantine::default();
         guard.on_handshake(&config, address, &self.greeting, &history, self.read_at);
         guard.fault(LockTerms::new(ttl, config.drift()), now)
     }

@@ -1,9 +1,9 @@
 //! The text of each event.
 
 use super::Event;
-use crate::error::NodeFault;
 use crate::text::Span;
 use core::fmt;
+use core::time::Duration;
 
 /// Writes one line for a log, without passwords or lock tokens. The wording may change.
 ///
@@ -74,9 +74,7 @@ impl fmt::Display for Event {
                 )
             }
             Self::NodeRestarted { .. } => f.write_str("the server restarted or failed over"),
-            Self::NodeQuarantined { left, .. } => {
-                write!(f, "{}", NodeFault::Quarantined { left: *left })
-            }
+            Self::NodeQuarantined { left, .. } => Quarantined(*left).fmt(f),
             Self::GrantsDelayed { fault, .. } => write!(f, "{fault}"),
             Self::QuarantineOver { .. } => f.write_str("the restart guard has ended"),
             Self::ClockStepped { by, is_forward, .. } => {
@@ -134,5 +132,19 @@ impl fmt::Display for Event {
             }
             Self::Closed => f.write_str("the client is closed"),
         }
+    }
+}
+
+/// Describes a quarantine of any cause, with the time that is left.
+pub(crate) struct Quarantined(pub(crate) Duration);
+
+impl fmt::Display for Quarantined {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "the server may have lost locks in a restart, a promotion or an eviction; the restart \
+             guard ignores it for another {}",
+            Span(self.0)
+        )
     }
 }

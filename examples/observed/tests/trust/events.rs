@@ -171,7 +171,7 @@ fn the_start_and_the_end_of_a_quarantine_are_reported() {
     };
 
     let during = observe_for(secs(5));
-    during.assert_logged("WARN redlock: node restarted or was promoted");
+    during.assert_logged("WARN redlock: node may have lost locks; the restart guard");
     assert_eq!(during.total("redlock_node_quarantined"), 1);
 
     let after = observe_for(secs(60));
