@@ -64,6 +64,7 @@ impl Server {
             self.core.run_id = run_id(&mut self.random);
             self.core.started_ms = self.clock.millis(now);
             self.core.evicted_keys = 0;
+            self.core.load = self.core.store.count_load(self.core.started_ms);
             self.core.primary_known_since = now;
             self.core.replication.on_start(now);
         }

@@ -13,7 +13,8 @@ pub(super) const MESSAGE_DELAY: Duration = Duration::from_millis(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Imitation {
     /// `HELLO` has a `dragonfly_version`, and `AUTH` selects database 0. A Pub/Sub message follows
-    /// the reply to a command that its subscriber sends at about the same time.
+    /// the reply to a command that its subscriber sends at about the same time. `INFO` does not count
+    /// the keys that it has loaded.
     Dragonfly,
 }
 

@@ -62,6 +62,13 @@ pub(super) struct Change {
     pub(super) entry: Option<Entry>,
 }
 
+/// The keys that a starting server has found on its disk.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Load {
+    pub(super) loaded: usize,
+    pub(super) expired: usize,
+}
+
 type Databases = [BTreeMap<Vec<u8>, Entry>; DATABASES];
 
 #[derive(Debug, Default)]
@@ -178,6 +185,17 @@ impl Store {
         self.note_all_changed();
         self.databases = self.saved.clone();
         self.note_all_changed();
+    }
+
+    /// Counts the keys of all databases, as a server does that loads them at `now_ms`.
+    pub(super) fn count_load(&self, now_ms: i64) -> Load {
+        let entries = self.databases.iter().flat_map(BTreeMap::values);
+        let total = entries.clone().count();
+        let expired = (entries.filter(|it| has_expired(it.expires_at, now_ms))).count();
+        Load {
+            loaded: total - expired,
+            expired,
+        }
     }
 
     /// Replaces all data, as a full synchronisation does.
