@@ -4,7 +4,10 @@ use super::{Log, secs, simulated};
 use metrics::with_local_recorder;
 use metrics_exporter_prometheus::PrometheusBuilder;
 use redlock_sim::{Memory, Topology};
-use redlock_tokio::Redlock;
+use redlock_tokio::transport::Runtime as _;
+use redlock_tokio::{Redlock, Tokio};
+use std::io::ErrorKind;
+use tokio::net::TcpStream;
 use tokio::runtime::Builder;
 use tokio::time::sleep;
 use tracing::Level;
@@ -177,6 +180,26 @@ fn the_start_and_the_end_of_a_quarantine_are_reported() {
     let after = observe_for(secs(60));
     after.assert_logged("INFO redlock: node votes again");
     assert_eq!(after.total("redlock_node_quarantined"), 0);
+}
+
+#[test]
+fn a_node_is_named_without_the_parameters_of_its_guard() {
+    for parameter in ["guard=off", "durable=true", "eviction=allow"] {
+        let observed = Observed::run(async {
+            let url = format!("redis://127.0.0.1:1?{parameter}");
+            let refuse = |_, _| async { Err::<TcpStream, _>(ErrorKind::ConnectionRefused.into()) };
+            let builder = Redlock::builder().node(url).connector(refuse);
+            let builder = builder.spawn_with(|driver| drop(tokio::spawn(driver)));
+            let redlock = builder.clock(Tokio::timers()).connect_lazy().unwrap();
+            sleep(secs(1)).await;
+            redlock
+        });
+
+        observed.assert_logged("node down");
+        assert_eq!(observed.log.lines(parameter), [""; 0]);
+        let series = "redlock_node_failures_total{node=\"redis://127.0.0.1:1\"}";
+        assert_eq!(observed.total(series), 1, "{}", observed.metrics);
+    }
 }
 
 #[test]
