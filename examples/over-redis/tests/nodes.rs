@@ -63,7 +63,7 @@ on_both_backends! {
     r9_a_rejected_login_is_final_and_reports_the_server_error,
 }
 
-/// The tests' servers are new, and a `redis::Client` does not keep the `durable` of their URLs.
+/// The tests' servers are new, and a `redis::Client` does not keep redlock's URL parameters.
 fn without_delay(config: ConfigBuilder) -> ConfigBuilder {
     config.restart_guard(Duration::ZERO)
 }
