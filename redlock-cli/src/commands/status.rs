@@ -1,5 +1,6 @@
 //! `redlock status`: shows one lock on every node.
 
+mod delay;
 pub(super) mod slots;
 
 use std::collections::BTreeSet;
@@ -49,7 +50,9 @@ A lock that `redlock run --keep-on-success` has kept is held too. Its holder's
 name starts with `succeeded:`, and the JSON field `kept` is true.
 
 A free lock can be unavailable while a server may have lost locks. Such a server
-is named, with the time that a new client with the default TTL would wait.
+is named, with the time for which it refuses the default TTLs: 10s for `redlock
+run`, and 10m for `redlock acquire`. The JSON state is still `free`, and the
+field `acquire_delay_ms` has the time until a quorum grants a TTL of 10m.
 
 With --slots, the state is free if any slot is free.
 
@@ -96,6 +99,7 @@ struct Status {
     remaining_ms: Option<u64>,
     expires: Option<bool>,
     fence: Option<String>,
+    acquire_delay_ms: Option<u128>,
     kept: bool,
     shared: bool,
     readers: Vec<Reading>,
@@ -133,6 +137,7 @@ struct Node {
     expires: Option<bool>,
     fence: Option<String>,
     guard: Option<RunningGuard>,
+    acquire_guard: Option<RunningGuard>,
     error: Option<String>,
 }
 
@@ -169,7 +174,8 @@ fn show_lock(args: &StatusArgs, nodes: &Nodes, key: &Bytes) -> Result<Refresh, F
     let is_output_open = print(args, &status, || {
         let hint = slots::hint(nodes, &args.resource, &found);
         let headline = headline(&args.resource, &lock_state, &found);
-        let summary = Layout::of_stdout().paragraph("", &(headline + &hint));
+        let caveat = delay::caveat(&lock_state, &found);
+        let summary = Layout::of_stdout().paragraph("", &(headline + &hint + &caveat));
         format!("{summary}\n{}", status.text())
     })?;
     Ok(Refresh {
@@ -428,6 +434,7 @@ impl Status {
             expires: ttl.expires,
             // Compare the decimal strings by numeric value.
             fence: fences.max_by_key(|number| (number.len(), *number)).cloned(),
+            acquire_delay_ms: delay::of_acquire(found).map(|delay| delay.as_millis()),
             kept: by.is_some_and(StoredValue::is_kept),
             shared: lock_state.is_shared(),
             readers: readers.iter().map(Reading::new).collect(),
@@ -532,15 +539,11 @@ fn faults<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> String {
     for node in nodes {
         // With `--slots`, a node has the same fault or guard for every slot.
         let address = &node.address;
-        let text = match (&node.error, node.guard) {
+        let text = match (&node.error, node.acquire_guard) {
             (Some(error), _) => format!("{address}: {error}"),
-            (None, Some(guard)) if !guarded.contains(address) => {
+            (None, Some(acquire_guard)) if !guarded.contains(address) => {
                 guarded.insert(address);
-                let cause = guard.reason.cause();
-                format!(
-                    "{address} {cause}, and grants no new lock for {}",
-                    span(guard.left)
-                )
+                format!("{address} {}", delay::describe(node.guard, acquire_guard))
             }
             (None, Some(_) | None) => continue,
         };
@@ -639,6 +642,7 @@ impl Node {
             expires: ttl.expires,
             fence: found.and_then(|found| found.fence.clone()),
             guard: found.and_then(|found| found.guard),
+            acquire_guard: found.and_then(|found| found.acquire_guard),
             error: node.result.as_ref().err().map(ToString::to_string),
         }
     }

@@ -15,11 +15,11 @@ use crate::support::{
 const HOUR: Duration = Duration::from_hours(1);
 const MAY_RUN_AGAIN: &str = "the command has succeeded, but may run again";
 
-/// Starts a job that exits with the code that is typed in, and with 0 after SIGTERM.
+/// Starts a job that exits with the code that is typed in, and with 0 after a signal.
 fn start_job(fleet: &Fleet, options: &str) -> Running {
     let mut command = fleet.run(&format!("--keep-on-success 1h {options} job -- sh -c"));
     command
-        .arg("trap 'exit 0' TERM; echo started; read -r code; exit $code")
+        .arg("trap 'echo stopping; exit 0' TERM INT QUIT HUP; echo started; read -r code; exit $code")
         .stdin(Stdio::piped());
 
     let job = Running::start(command);
@@ -152,6 +152,34 @@ fn a_command_that_exits_with_0_when_it_is_terminated_has_not_succeeded() {
 }
 
 #[test]
+fn a_command_that_exits_with_0_after_a_forwarded_request_to_stop_has_not_succeeded() {
+    in_parallel([Signal::TERM, Signal::INT, Signal::QUIT], |signal| {
+        let fleet = Fleet::new();
+        let job = start_job(&fleet, "--quiet --ttl 10m");
+
+        job.signal(signal);
+
+        job.read_to("stopping");
+        let ended = job.finish();
+        ended.assert_code(0);
+        ended.assert_stderr_contains("is not kept");
+        attempt(&fleet, "").assert_stdout("ran\n");
+    });
+}
+
+#[test]
+fn a_command_can_still_succeed_after_a_forwarded_sighup() {
+    let fleet = Fleet::new();
+    let job = start_job(&fleet, "");
+
+    job.signal(Signal::HUP);
+
+    job.read_to("stopping");
+    job.finish().assert_code(0);
+    assert_kept(&fleet);
+}
+
+#[test]
 fn the_lock_of_a_killed_run_expires_with_its_ttl() {
     let fleet = Fleet::new();
     let job = start_job(&fleet, &short_ttl());
@@ -181,6 +209,21 @@ fn the_lock_is_kept_after_a_short_outage_at_the_success() {
 fn the_period_does_not_lengthen_the_restart_guard() {
     let fleet = Fleet::new();
     let job = start_job(&fleet, "");
+    for node in &fleet.nodes {
+        node.kill();
+        node.revive(Memory::Keep).unwrap();
+    }
+
+    end_with(job, 0).assert_code(0);
+
+    assert_kept(&fleet);
+}
+
+/// The guard lasts for 11 s, which is more than two of these TTLs.
+#[test]
+fn the_attempts_to_keep_the_lock_outlast_a_restart_guard() {
+    let fleet = Fleet::new();
+    let job = start_job(&fleet, &short_ttl());
     for node in &fleet.nodes {
         node.kill();
         node.revive(Memory::Keep).unwrap();

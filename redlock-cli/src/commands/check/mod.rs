@@ -59,7 +59,8 @@ Topics:
   connections    free connections below `maxclients`
   eviction       whether `maxmemory-policy` can delete locks and delay new ones
   persistence    which locks a restart loses, and whether durable=true is true
-  restart-guard  whether a recent start or promotion still delays new locks
+  restart-guard  whether a start, promotion or eviction still delays new locks,
+                 and whether the server hides them or the URL has guard=off
   latency        round-trip and write times compared with the node timeout
   clock          offset and drift relative to the other nodes, and the offset
                  between the servers of a Sentinel group or cluster
@@ -93,8 +94,9 @@ Persistence:
   On a managed service, use the provider's persistence setting.
 
 Delayed restart:
-  Clients take no lock from a server in its first 10s. If locks last longer, a
-  server that can lose data in a crash must stay down until they have expired.
+  Clients take no lock from a server in its first 10s, or for one TTL if it
+  reports that it has loaded keys. If locks last longer than 10s, a server that
+  can lose data in a crash must stay down until they have expired.
   For example (replace 30 with your longest --ttl or --at-least, in seconds):
     sh -c 'sleep 30 && exec redis-server ...'
   The examples/stay-away script in the source repository does this for systemd
@@ -116,7 +118,10 @@ Exit codes:
 pub(crate) struct CheckArgs {
     #[command(flatten)]
     pub(crate) node: NodeOptions,
-    /// Longest TTL or --at-least that your locks use [default: 10s]
+    /// Longest TTL or --at-least that your locks use
+    ///
+    /// Without it, the check cannot tell whether the restart guard covers your locks, and warns of
+    /// a server that can lose them. Its other findings assume a TTL of 10s.
     #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
     pub(crate) ttl: Option<Duration>,
     /// Restart guard that all your clients use
@@ -154,6 +159,11 @@ pub(crate) fn run(args: &CheckArgs) -> Result<Exit, Failure> {
     };
     let all = [&own[..], &others[..]].concat();
     let nodes = Nodes::of(&own, &all, &args.node)?;
+    if let Some(guard) = args.restart_guard {
+        // Clients with these settings could not start, for example because a URL has guard=off.
+        let clients = Config::builder().nodes(&own).restart_guard(guard);
+        clients.build().map_err(|error| error.to_string())?;
+    }
     if args.sampling > MAX_SAMPLING {
         return Err("--sampling must be at most 1h".to_owned().into());
     }

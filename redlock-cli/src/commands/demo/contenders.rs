@@ -114,7 +114,7 @@ pub(crate) fn start(
         let nodes = nodes.iter().cycle().skip(number).take(known);
         // A node either keeps its data, or delays its restart until its locks have expired.
         let redlock = Redlock::builder()
-            .nodes(nodes.map(|node| format!("redis://{}?durable=true", node.addr())))
+            .nodes(nodes.map(|node| format!("redis://{}?guard=off", node.addr())))
             .default_ttl(TTL)
             .node_timeout(Duration::from_millis(150))
             .retry_delay(Duration::from_millis(2), Duration::from_millis(20))

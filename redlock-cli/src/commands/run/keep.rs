@@ -61,9 +61,8 @@ pub(super) fn keep_until(
     redlock: &Redlock,
     messages: &Receiver<Message>,
 ) -> Result<(), NotKept> {
-    // The nodes may return just before the lock expires. If they have restarted, the restart guard
-    // then ignores them for one TTL, during which the attempts keep the key alive.
-    let retry = Retry::start(guard.remaining().saturating_add(plan.ttl));
+    // An attempt whose reply is lost can extend the key, so the retries outlast the lock's deadline.
+    let mut retry = Retry::start(guard.remaining().saturating_add(plan.ttl));
     let token = guard.detach().map_err(NotKept::lost)?;
     let name = format!("{KEPT_PREFIX}{}", plan.client_name);
     let time_left = || end.saturating_duration_since(clock::now());
@@ -79,6 +78,14 @@ pub(super) fn keep_until(
         if !may_pass(&error) || was_asked_to_stop(messages) {
             return Err(error.into());
         }
+
+        // The attempts have given the key its whole period under the running job's name. If they
+        // ended before the guard, the job could neither run again nor count as a success.
+        if let Some(guard) = locking::guards_left(&error) {
+            let window = guard.saturating_add(retry::WINDOW).min(time_left());
+            retry = retry.max(Retry::start(window));
+        }
+
         let may_retry = retry.pause();
         if !may_retry {
             return Err(error.into());

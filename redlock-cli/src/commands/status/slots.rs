@@ -7,7 +7,7 @@ use std::{io, thread};
 
 use serde::Serialize;
 
-use super::{Retry, Status, faults, headline, read_lock};
+use super::{Retry, Status, delay, faults, headline, read_lock};
 use crate::exit::Failure;
 use crate::inspect::locks::{KeyReport, LockState};
 use crate::inspect::{NodeResult, Nodes};
@@ -42,7 +42,8 @@ impl Slots {
             let name = OsStr::from_bytes(&name);
             let state = LockState::of_reports(&found);
             let status = Status::new(name, &found, &state, nodes.quorum());
-            (status, headline(name, &state, &found))
+            let headline = headline(name, &state, &found) + &delay::caveat(&state, &found);
+            (status, headline)
         };
 
         // Each slot needs its own session, because it may be on another shard. A silent node delays

@@ -1,16 +1,20 @@
 //! The verdict on whether a server can evict locks, and on what follows if it does (R37).
 
 use super::Advice;
-use super::verdict::{Topic, Verdict};
-use crate::inspect::probe::NodeReport;
+use super::guard::SWITCH_OFF;
+use super::verdict::{Topic, Verdict, sentence};
+use crate::guard::FIRST_LOCK_IS_REFUSED;
+use crate::inspect::probe::{NO_EVICTION, NodeReport};
 use crate::inspect::products::{CACHE_MODE_ADVICE, CACHE_MODE_POLICY};
 
 pub(super) fn verdict(report: &NodeReport) -> Option<Verdict> {
     let settings = &report.settings;
-    let Some(policy) = settings.maxmemory_policy.as_deref() else {
+    let policy = settings.maxmemory_policy.as_deref();
+    // A server that counts evictions can evict, even if it names no policy.
+    if policy.is_none() && settings.evicted_keys.is_none() {
         return report.fault.is_none().then(|| unknown_policy(report));
-    };
-    if policy == "noeviction" {
+    }
+    if policy == Some(NO_EVICTION) {
         return Some(Verdict::ok(
             Topic::Eviction,
             "The server does not evict keys (noeviction).",
@@ -22,9 +26,13 @@ pub(super) fn verdict(report: &NodeReport) -> Option<Verdict> {
     let advice = advice(policy);
 
     if report.address.allows_eviction() {
-        let finding = format!(
-            "{risk} Because the URL has eviction=allow, a held lock can then be granted again."
-        );
+        let option = if report.address.is_unguarded() {
+            "guard=off"
+        } else {
+            "eviction=allow"
+        };
+        let finding =
+            format!("{risk} Because the URL has {option}, a held lock can then be granted again.");
         return Some(Verdict::warning(Topic::Eviction, finding, advice));
     }
 
@@ -42,25 +50,29 @@ pub(super) fn verdict(report: &NodeReport) -> Option<Verdict> {
         }
         Some(count @ 1..) if has_limit => {
             let finding = format!(
-                "{risk} It has evicted {count}, so every new client waits for its lock's TTL, and \
-                 every client does so after each further eviction."
+                "{risk} It has evicted {count}. After each eviction it grants no new lock for one \
+                 TTL or --at-least, so it grants none while it keeps evicting. {}",
+                sentence(FIRST_LOCK_IS_REFUSED)
             );
-            Verdict::warning(Topic::Eviction, finding, advice.alternative(ALLOW))
+            Verdict::warning(Topic::Eviction, finding, advice.alternative(SWITCH_OFF))
         }
         Some(_) => {
             let finding = format!(
                 "{risk} After an eviction, holders can lose their locks, and the server grants no \
-                 new lock for one TTL."
+                 new lock for one TTL or --at-least."
             );
-            Verdict::note(Topic::Eviction, finding, advice.alternative(ALLOW))
+            Verdict::note(Topic::Eviction, finding, advice.alternative(SWITCH_OFF))
         }
     })
 }
 
-const ALLOW: &str = "If two holders would only waste work, add ?eviction=allow to the URL instead.";
-
 /// Says when the server evicts which keys.
-fn risk(policy: &str, has_limit: bool) -> String {
+fn risk(policy: Option<&str>, has_limit: bool) -> String {
+    let Some(policy) = policy else {
+        return "The server counts evicted keys but names no policy, so it may evict locks when \
+                its memory is full."
+            .to_owned();
+    };
     if policy == CACHE_MODE_POLICY {
         return "Dragonfly runs in cache mode. It evicts keys when its memory is nearly full."
             .to_owned();
@@ -81,7 +93,12 @@ fn risk(policy: &str, has_limit: bool) -> String {
     format!("The maxmemory-policy is {policy}. {condition} {subject}.")
 }
 
-fn advice(policy: &str) -> Advice {
+fn advice(policy: Option<&str>) -> Advice {
+    let Some(policy) = policy else {
+        return "If this server is also a cache, use another one for locks. Otherwise turn \
+                eviction off in the provider's settings."
+            .into();
+    };
     if policy == CACHE_MODE_POLICY {
         return CACHE_MODE_ADVICE.into();
     }

@@ -1,20 +1,40 @@
-//! Verdicts on when a server that has started or was promoted grants new locks (R25).
+//! Verdicts on when a server that may have lost locks grants new ones (R25, R37).
 
 use redlock_core::error::NodeFault;
 
-use super::verdict::{Topic, Verdict, sentence};
+use super::verdict::{Severity, Topic, Verdict, sentence};
 use super::{Expectations, durability};
 use crate::guard::{Reason, RunningGuard};
 use crate::inspect::prefix_pattern;
 use crate::inspect::probe::NodeReport;
 use crate::text;
 
+/// The alternative to a remedy for a server that the guard refuses.
+pub(super) const SWITCH_OFF: &str = "For a test server, or if two holders would only waste work, add ?guard=off to the URL instead.";
+
 pub(super) fn verdicts(report: &NodeReport, expected: &Expectations) -> Vec<Verdict> {
     if report.fault.is_some() {
         return Vec::new();
     }
 
+    if report.address.is_unguarded() {
+        return vec![Verdict::warning(
+            Topic::RestartGuard,
+            "The URL has guard=off, so a restart, a failover or an eviction can give a lock two \
+             holders.",
+            "Remove it, unless this is a test server or two holders would only waste work.",
+        )];
+    }
+
     let mut verdicts = Vec::from_iter(state(report, expected));
+    if expected.has_restart_guard() {
+        let hidden = [hidden_restarts(report), hidden_promotions(report)];
+        // The server's age is no reason to approve a guard that cannot see its incidents.
+        if hidden.iter().any(Option::is_some) {
+            verdicts.retain(|verdict| verdict.severity > Severity::Ok);
+        }
+        verdicts.extend(hidden.into_iter().flatten());
+    }
     verdicts.extend(suggest_durable(report, expected));
     verdicts
 }
@@ -67,11 +87,16 @@ fn state(report: &NodeReport, expected: &Expectations) -> Option<Verdict> {
     };
 
     let advice = match guard.reason {
-        // The verdict on eviction says this.
-        Reason::Evicted => return None,
+        Reason::Evicted | Reason::UndatedEviction => {
+            "Stop the evictions, because each further one restarts that time."
+        }
         Reason::Started => {
             "Wait until then before you restart another node. For a test server, add \
-             ?durable=true to the URL."
+             ?guard=off to the URL."
+        }
+        Reason::Restarted => {
+            "Wait until then before you restart another node. A lock with a shorter TTL is \
+             granted sooner. For a test server, add ?guard=off to the URL."
         }
         Reason::Takeover | Reason::UndatedPromotion => {
             "Wait until then before you restart or fail over another node."
@@ -89,6 +114,39 @@ fn state(report: &NodeReport, expected: &Expectations) -> Option<Verdict> {
     } else {
         Verdict::note(Topic::RestartGuard, finding, advice)
     })
+}
+
+fn hidden_restarts(report: &NodeReport) -> Option<Verdict> {
+    (report.hides_restarts() && !report.address.is_durable()).then(|| {
+        Verdict::warning(
+            Topic::RestartGuard,
+            "Redis Cloud and Redis Software hide restarts from a new client, which can then get a \
+             lock that the server has just lost.",
+            "Make the database sync every write to disk, and add ?durable=true to the URL. \
+             Otherwise protect critical writes with fencing tokens.",
+        )
+    })
+}
+
+fn hidden_promotions(report: &NodeReport) -> Option<Verdict> {
+    if !report.hides_promotions() {
+        return None;
+    }
+
+    // With `replicas=N`, a promoted replica has the locks. Without a replica, none is promoted.
+    let is_exposed = report.is_replicated() && report.address.replicas() == 0;
+    let verdict = if is_exposed {
+        Verdict::warning
+    } else {
+        Verdict::note
+    };
+    Some(verdict(
+        Topic::RestartGuard,
+        "The server hides promotions from a new client (its INFO has no `master_replid2`), which \
+         can then get a lock that a failover has just lost.",
+        "If a replica can replace this server, add `replicas=N` to the URL, or protect critical \
+         writes with fencing tokens.",
+    ))
 }
 
 fn suggest_durable(report: &NodeReport, expected: &Expectations) -> Option<Verdict> {
@@ -138,7 +196,39 @@ pub(super) fn promotion_rules(report: &NodeReport, expected: &Expectations) -> O
     })
 }
 
-/// Returns the ACL rule for the key that dates a promotion.
+/// Names the missing ACL rules with which a new client finds out when a server has evicted keys.
+pub(super) fn eviction_rules(report: &NodeReport, expected: &Expectations) -> Option<Verdict> {
+    if !report.dates_evictions() {
+        return None;
+    }
+
+    let pattern = key_pattern(&expected.key_prefix);
+    let mut missing = report.permissions.denied_among(&["+get", "+pttl"]);
+    if report.denies_eviction_key {
+        missing.push(&pattern);
+    }
+    if missing.is_empty() {
+        return None;
+    }
+
+    let missing = missing.join(" ");
+    let verdict = if report.settings.evicted_keys > Some(0) {
+        Verdict::warning
+    } else {
+        Verdict::note
+    };
+    Some(verdict(
+        Topic::Permissions,
+        format!(
+            "The ACL user lacks {missing}, so clients cannot tell when the server has evicted \
+             keys. After one eviction, every new client then has to wait for its lock's TTL or \
+             --at-least."
+        ),
+        format!("Grant {missing}."),
+    ))
+}
+
+/// Returns the ACL rule for the keys that date a promotion and an eviction.
 fn key_pattern(key_prefix: &[u8]) -> String {
     let pattern = prefix_pattern(&[key_prefix, b"redlock:"].concat());
     format!("~{}", text::escape(pattern))

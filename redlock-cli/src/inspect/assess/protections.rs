@@ -2,25 +2,34 @@
 //!
 //! A note means that the denial only hides another fault, or delays its report.
 
-use super::Expectations;
 use super::verdict::{Topic, Verdict};
+use super::{Advice, Expectations, disabled, guard};
 use crate::inspect::probe::NodeReport;
 use crate::inspect::probe::permissions::LOSS_DETECTION;
 
-/// Reports an ACL that hides the server's identity and age.
+/// Reports a denied or renamed `INFO`, which hides the server's identity and age.
 pub(super) fn info(report: &NodeReport, expected: &Expectations) -> Option<Verdict> {
-    if !report.is_info_denied() {
-        return None;
-    }
-    if expected.has_restart_guard() {
+    if report.withholds_info() && expected.has_restart_guard() {
+        let (cause, advice) = if report.is_info_denied() {
+            ("The ACL user may not run INFO", Advice::new("Grant +info."))
+        } else {
+            let advice = disabled::remedy("Enable", &["+info"]);
+            ("INFO is disabled or renamed on this server", advice)
+        };
         return Some(Verdict::problem(
             Topic::Permissions,
-            "The ACL user may not run INFO. Clients refuse the server, because they cannot tell \
-             whether it has lost locks.",
-            "Grant +info.",
+            format!(
+                "{cause}. Clients refuse the server, because they cannot tell whether it has lost \
+                 locks."
+            ),
+            advice.alternative(guard::SWITCH_OFF),
         ));
     }
 
+    // The verdict on disabled commands covers a renamed one.
+    if !report.is_info_denied() {
+        return None;
+    }
     Some(Verdict::warning(
         Topic::Permissions,
         "The ACL user may not run INFO, so clients cannot detect restarts or duplicate nodes. A \
