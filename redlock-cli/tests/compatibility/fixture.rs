@@ -25,16 +25,11 @@ impl Version {
         command.args(args.split_whitespace());
         command
     }
+}
 
-    /// Returns the node list with which this version gets locks from new servers. The release
-    /// rejects `durable=true`, and does not need it.
-    pub(crate) fn nodes(self, servers: &[RealServer]) -> String {
-        let url = match self {
-            Self::Released => RealServer::plain_url,
-            Self::Current => RealServer::url,
-        };
-        Vec::from_iter(servers.iter().map(url)).join(",")
-    }
+/// Returns the node list with which both versions get locks from new servers.
+pub(crate) fn nodes(servers: &[RealServer]) -> String {
+    Vec::from_iter(servers.iter().map(RealServer::url)).join(",")
 }
 
 /// Returns the path of a program built from the release.
@@ -88,11 +83,7 @@ impl Fleet {
 
     pub(crate) fn command(&self, version: Version, args: &str) -> Command {
         let mut command = version.command(args);
-
-        // The other subcommands print and judge the URLs, so both versions must get the same ones.
-        let acquires = matches!(args.split_whitespace().next(), Some("run" | "acquire"));
-        let style = if acquires { version } else { Version::Released };
-        command.env("REDLOCK_NODES", style.nodes(&self.servers));
+        command.env("REDLOCK_NODES", nodes(&self.servers));
         command
     }
 

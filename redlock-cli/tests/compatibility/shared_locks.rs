@@ -24,12 +24,20 @@ fn versions_exclude_each_other() {
 
 #[test]
 #[ignore = "needs the released binaries; run `.ci/run compatibility`"]
-fn the_release_finds_a_kept_lock_busy() {
+fn versions_recognise_each_others_kept_locks() {
     for fleet in Fleet::each() {
-        fleet.expect(Current, "run --keep-on-success 1h job -- true", 0);
+        for [keeper, other] in BOTH_ORDERS {
+            let job = format!("kept-by-{keeper:?}");
+            fleet.expect(
+                keeper,
+                &format!("run --keep-on-success 1h {job} -- true"),
+                0,
+            );
 
-        fleet.expect(Released, "run --wait 0 job -- true", 75);
-        assert_contains!(fleet.expect(Released, "status job", 0), "succeeded:");
+            fleet.expect(other, &format!("run --wait 0 {job} -- true"), 75);
+            let status = fleet.expect(other, &format!("status {job}"), 0);
+            assert_contains!(status, "kept after a success");
+        }
     }
 }
 
@@ -38,7 +46,7 @@ fn the_release_finds_a_kept_lock_busy() {
 fn versions_read_the_same_nodes_file() {
     let fleet = Fleet::of(3);
     let file = tempfile::NamedTempFile::new().unwrap();
-    let urls = Vec::from_iter(fleet.servers.iter().map(|it| it.plain_url()));
+    let urls = fleet.urls();
     fs::write(
         &file,
         format!(
