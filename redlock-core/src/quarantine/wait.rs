@@ -60,6 +60,8 @@ impl Running {
 pub(crate) struct Delay {
     pub(crate) end: Instant,
     outlasted_by: OutlastedBy,
+    /// Whether the last server may just be new, which is no fault.
+    pub(crate) is_first_start: bool,
 }
 
 impl Delay {
@@ -77,10 +79,12 @@ impl Delay {
             Some(running) => Some(Self {
                 end: since.saturating_add(running.left?),
                 outlasted_by: running.outlasted_by(terms),
+                is_first_start: running.is_first_start(),
             }),
             None => Some(Self {
                 end: since,
                 outlasted_by: OutlastedBy::Every,
+                is_first_start: false,
             }),
         };
         let votes = servers.map(until_vote);

@@ -44,9 +44,17 @@ pub(crate) fn granted(world: &mut World, client: usize, within: u64) -> LockId {
 
 /// Waits up to 15 s for the result of an acquire of `client`.
 pub(crate) fn result(world: &mut World, client: usize) -> Result<LockId, AcquireError> {
+    result_within(world, client, 15_000)
+}
+
+pub(crate) fn result_within(
+    world: &mut World,
+    client: usize,
+    millis: u64,
+) -> Result<LockId, AcquireError> {
     let is_result =
         |event: &Event| matches!(event, Event::Acquired { .. } | Event::AcquireFailed { .. });
-    match world.wait_for(client, ms(15_000), is_result) {
+    match world.wait_for(client, ms(millis), is_result) {
         Some((_, Event::Acquired { lock, .. })) => Ok(lock),
         Some((_, Event::AcquireFailed { error, .. })) => Err(error),
         other => panic!("{other:?}"),
