@@ -75,6 +75,7 @@ fn the_first_client_waits_out_an_eviction_and_dates_it_for_the_others() {
     let server = cache();
     let url = server.url();
     evict(&server);
+    on(&url, "status job").assert_stdout_contains("runs once a lock client has seen");
 
     let first = on(&url, "run -n job -- true");
     first.assert_code(0);
@@ -91,7 +92,7 @@ fn the_first_client_waits_out_an_eviction_and_dates_it_for_the_others() {
     assert_eq!(free["state"], "free");
     assert_eq!(free["nodes"][0]["guard"], Value::Null);
     assert_eq!(free["nodes"][0]["acquire_guard"]["reason"], "evicted");
-    on(&url, "status job").assert_stdout_contains("cannot get it for another 10m");
+    on(&url, "status job").assert_stdout_contains("cannot get it for at least 10m");
     assert!(!on(&url, "list").stdout.contains(EVICTION_KEY));
 
     // The key's TTL counts down from 3,650 days.
@@ -140,6 +141,7 @@ fn the_rules_that_date_an_eviction_are_named() {
     refused.assert_stderr_contains("has evicted keys at an unknown time");
     refused.assert_stderr_contains("~redlock:* (after any key prefix) to date evictions");
     assert_eq!(guard_in_status(url, "job")["reason"], "undated-eviction");
+    on(url, "status job").assert_stdout_contains("each new client counts that time again");
     let (_, report) = check(&urls, "--sampling 0");
     assert_verdict_on(&report, 0, "rights", "warning", "Grant ~redlock:*.");
 

@@ -31,8 +31,8 @@ pub(super) fn caveat(state: &LockState, found: &[NodeResult<KeyReport>]) -> Stri
     match time_until_grant(found) {
         Some(Duration::ZERO) => String::new(),
         Some(delay) => format!(
-            "; `redlock acquire` (TTL {}) cannot get it for another {}, because a server may have \
-             lost locks",
+            "; `redlock acquire` (TTL {}) cannot get it for at least {}, because a server may \
+             have lost locks",
             duration(ACQUIRE_TTL),
             span(delay)
         ),
@@ -54,10 +54,10 @@ pub(super) fn describe(run: Option<RunningGuard>, acquire: RunningGuard) -> Stri
         None => format!("no lock with a TTL of {ttl} for {long}"),
     };
 
-    let condition = if acquire.reason.is_eviction() {
-        "; each further eviction restarts that time"
-    } else {
-        ""
-    };
-    format!("{}, and grants {effect}{condition}", acquire.reason.cause())
+    let reason = acquire.reason;
+    format!(
+        "{}, and grants {effect}{}",
+        reason.cause(),
+        reason.condition()
+    )
 }

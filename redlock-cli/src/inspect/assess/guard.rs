@@ -103,9 +103,10 @@ fn state(report: &NodeReport, expected: &Expectations) -> Option<Verdict> {
         }
     };
     let finding = sentence(&format!(
-        "the server {}, so a new client gets no lock from it for {}",
+        "the server {}, so a new client gets no lock from it for {}{}",
         guard.reason.cause(),
-        text::span(guard.left)
+        text::span(guard.left),
+        guard.reason.condition()
     ));
 
     // A chosen guard can be long, and a rolling restart continues as soon as the check passes.
