@@ -23,6 +23,12 @@ fn evict(server: &RealServer) {
     server.ok(&["CONFIG", "SET", "maxmemory", "1gb"]);
 }
 
+/// Changes the key in which a client has dated the eviction. Its TTL counts down from 3,650 days.
+fn set_age_of_eviction(server: &RealServer, age: Duration) {
+    let ttl = (3_650 * 86_400 - age.as_secs()).to_string();
+    assert_eq!(server.integer(&["EXPIRE", EVICTION_KEY, &ttl]), 1);
+}
+
 #[requires(servers)]
 #[test]
 fn an_eviction_is_an_outage_and_never_a_busy_lock() {
@@ -95,9 +101,7 @@ fn the_first_client_waits_out_an_eviction_and_dates_it_for_the_others() {
     on(&url, "status job").assert_stdout_contains("cannot get it for at least 10m");
     assert!(!on(&url, "list").stdout.contains(EVICTION_KEY));
 
-    // The key's TTL counts down from 3,650 days.
-    let a_day_later = (3_649 * 86_400).to_string();
-    assert_eq!(server.integer(&["EXPIRE", EVICTION_KEY, &a_day_later]), 1);
+    set_age_of_eviction(&server, Duration::from_hours(1));
     assert_eq!(status(&url, "job")["acquire_delay_ms"], Value::Null);
     on(&url, "run -n --at-least 10m nightly -- true").assert_code(0);
     on(&url, "acquire -n job").assert_code(0);
@@ -110,17 +114,17 @@ fn a_host_does_not_wait_out_an_eviction_to_repeat_a_job() {
     let server = cache();
     let url = server.url();
 
-    let lines = ["8s short", "20s long"].map(|it| format!("run -qn --at-least {it} -- echo ran"));
-    for line in &lines {
-        on(&url, line).assert_stdout("ran\n");
-    }
+    let [short, long] =
+        ["8s short", "20s long"].map(|it| format!("run -qn --at-least {it} -- echo ran"));
+    on(&url, &short).assert_stdout("ran\n");
+    on(&url, &long).assert_stdout("ran\n");
     evict(&server);
 
-    in_parallel(&lines, |line| {
-        let late = on(&url, line);
-        late.assert_code(69);
-        late.assert_stdout("");
-    });
+    on(&url, &short).assert_code(69);
+
+    // For a host that starts later, the rest of the guard is shorter than `--at-least`.
+    set_age_of_eviction(&server, Duration::from_secs(8));
+    on(&url, &long).assert_code(69);
 }
 
 #[requires(servers)]
