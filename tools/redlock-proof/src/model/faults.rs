@@ -4,7 +4,7 @@
 //! shipped code is the same in all models.
 
 use super::configs::{ALL, Model, Plan, Start};
-use super::models::{FENCED, GRANT, GRANTS, HOLDER, RIVAL, moved, restore};
+use super::models::{FENCED, GRANT, GRANTS, HOLDER, RIVAL, at_least, moved, restore};
 use super::properties::Property;
 
 /// A protocol error, or a broken assumption about nodes and clocks.
@@ -38,6 +38,16 @@ pub enum Fault {
     RestoredTooBriefly,
     /// The release of a lost lock leaves its restored key (against R25).
     RestoredKeyKept,
+    /// A lock that should be renewed relies on `at_least` instead (against R25).
+    AtLeastTrusted,
+    /// A lock without renewal ends with its TTL, although `at_least` is longer (against R33).
+    AtLeastNotTrusted,
+    /// An extension gives the key only the holder's lease (against R33).
+    AtLeastNotRenewed,
+    /// A claim counts its grant as delivered before the caller has it (against R33).
+    DeliveredEarly,
+    /// A claim is not told that its caller has the grant (against R33).
+    DeliveryIgnored,
     /// A detached lock is adopted by extending it instead of replacing its token (against R8).
     AdoptedByExtending,
     /// A check that finds the token counts as an extension (against R14).
@@ -194,6 +204,7 @@ fn models() -> Vec<(Fault, Property, Model)> {
     };
 
     let mut all = fence_faults();
+    all.extend(at_least_faults());
     all.extend(super::shared::models::FAULTS);
     all.extend([
         (
@@ -326,6 +337,37 @@ fn models() -> Vec<(Fault, Property, Model)> {
         (Fault::NotificationCounted, Property::Support, queues),
     ]);
     all
+}
+
+fn at_least_faults() -> [(Fault, Property, Model); 5] {
+    let restart = Model {
+        checks_support: false,
+        ..at_least::restart()
+    };
+
+    [
+        (Fault::AtLeastTrusted, Property::Exclusion, restart),
+        (
+            Fault::AtLeastNotTrusted,
+            Property::Lease,
+            at_least::unrenewed(),
+        ),
+        (
+            Fault::AtLeastNotRenewed,
+            Property::AtLeast,
+            at_least::renewed(),
+        ),
+        (
+            Fault::DeliveredEarly,
+            Property::CleanUp,
+            at_least::renewed(),
+        ),
+        (
+            Fault::DeliveryIgnored,
+            Property::AtLeast,
+            at_least::renewed(),
+        ),
+    ]
 }
 
 fn fence_faults() -> Vec<(Fault, Property, Model)> {

@@ -1,5 +1,6 @@
 //! The list of models.
 
+pub(super) mod at_least;
 mod fences;
 mod locks;
 pub(super) mod moved;
@@ -55,6 +56,10 @@ pub fn models() -> Vec<Model> {
         moved::queue(),
         restore::majority(),
         restore::one_node(),
+        at_least::renewed(),
+        at_least::unrenewed(),
+        at_least::restart(),
+        at_least::repair(),
         queue::handover(),
         queue::expiry(),
         queue::refresh(),

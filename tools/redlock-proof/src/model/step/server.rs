@@ -68,6 +68,7 @@ impl Step<'_, '_> {
         let key = self.state.servers[server].key;
         let is_owner = key.is_some_and(|key| key.token == token);
         let set_ttl = self.world.model.set_ttl();
+        let key_ttl = |lease: Duration| lease.max(command.keep_for);
         let changed = match verb {
             Verb::Set if self.world.model.clients[client].adopts => {
                 let is_detached = key.is_some_and(|key| key.token == NO_OWNER);
@@ -80,11 +81,11 @@ impl Step<'_, '_> {
             Verb::Set => self.set(client, node, command.attempt, set_ttl, late),
             Verb::Repair { ttl } if self.is_restoring(client, &command) => {
                 self.met(Met::KeyRestored);
-                self.set(client, node, command.attempt, ttl, late)
+                self.set(client, node, command.attempt, key_ttl(ttl), late)
             }
-            Verb::Repair { ttl } => self.set(client, node, command.attempt, ttl, late),
+            Verb::Repair { ttl } => self.set(client, node, command.attempt, key_ttl(ttl), late),
             Verb::Extend { .. } | Verb::Confirm if !is_owner => false,
-            Verb::Extend { ttl, .. } => self.set_expiry(server, ttl),
+            Verb::Extend { ttl, .. } => self.set_expiry(server, key_ttl(ttl)),
             Verb::Confirm => self.set_expiry(server, set_ttl),
             // These were all handled above.
             Verb::Raise { .. } | Verb::Check | Verb::Enqueue | Verb::Refresh { .. } => false,
@@ -222,7 +223,7 @@ impl Step<'_, '_> {
         let model = self.world.model;
         if model.delays_restart {
             let early = u8::from(self.fault(Fault::EarlyRestart));
-            self.state.servers[server].down_until = self.state.time + model.longest_ttl() - early;
+            self.state.servers[server].down_until = self.state.time + model.longest_lease() - early;
         }
 
         self.state.servers[server].is_guarded = model.guards_restarts;
