@@ -25,11 +25,19 @@ impl Server {
     ///
     /// This has no effect unless the server is running and [can evict](Self::set_evicting).
     pub fn evict(&mut self, now: Instant) -> usize {
+        self.evict_some(now, |_| true)
+    }
+
+    /// Like [`evict`](Self::evict), but only for the chosen keys.
+    pub fn evict_some(&mut self, now: Instant, is_chosen: impl Fn(&[u8]) -> bool) -> usize {
         if !self.may_evict() || !self.is_running() {
             return 0;
         }
 
-        let evicted = self.core.store.remove_volatile(self.clock.millis(now));
+        let evicted = self
+            .core
+            .store
+            .remove_volatile(self.clock.millis(now), is_chosen);
         self.core.evicted_keys += evicted;
         self.send_invalidations(None);
         evicted
@@ -52,7 +60,9 @@ impl Server {
         self.evict(now);
     }
 
-    fn may_evict(&self) -> bool {
+    /// Returns whether the server has a memory limit, and a policy that evicts keys.
+    #[must_use]
+    pub fn may_evict(&self) -> bool {
         let config = |name| self.core.config(name);
         config("maxmemory") != "0" && config("maxmemory-policy") != "noeviction"
     }

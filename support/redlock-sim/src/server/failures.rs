@@ -7,7 +7,8 @@ pub(super) struct Failures(Vec<Failure>);
 
 #[derive(Debug)]
 pub(super) struct Failure {
-    /// A command name, optionally followed by `|` or a space and the first argument.
+    /// A command name, optionally followed by `|` or a space and the first argument. A word that
+    /// begins with `*` needs to match only at the end.
     pub(super) command: String,
     pub(super) error: String,
     pub(super) once: bool,
@@ -18,7 +19,10 @@ impl Failure {
         let mut words = self.command.split(['|', ' ']).take(2).enumerate();
         words.all(|(index, word)| {
             args.get(index)
-                .is_some_and(|arg| arg.eq_ignore_ascii_case(word.as_bytes()))
+                .is_some_and(|arg| match word.strip_prefix('*') {
+                    Some(suffix) => arg.ends_with(suffix.as_bytes()),
+                    None => arg.eq_ignore_ascii_case(word.as_bytes()),
+                })
         })
     }
 }

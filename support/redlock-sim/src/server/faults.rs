@@ -145,8 +145,8 @@ impl Server {
     }
 
     /// Replies to the next `command` with `error` (without the leading `-`) instead of executing
-    /// it. Write a subcommand as `client|tracking`. Several failures for one command apply in
-    /// order.
+    /// it. Write a subcommand as `client|tracking`, and the keys with a suffix as `get *suffix`.
+    /// Several failures for one command apply in order.
     pub fn fail_next(&mut self, command: &str, error: &str) {
         self.failures.push(Failure {
             command: command.into(),

@@ -104,6 +104,13 @@ impl Server {
         &self.core.run_id
     }
 
+    /// Returns whether the server has found any key on its disk at its latest start.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_loaded_keys(&self) -> bool {
+        self.core.load.loaded + self.core.load.expired > 0
+    }
+
     /// Returns the requests and their replies, oldest first, with passwords redacted. At least the
     /// latest [`LOG_LIMIT`](Self::LOG_LIMIT) entries are kept.
     #[must_use]

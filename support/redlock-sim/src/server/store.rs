@@ -152,13 +152,19 @@ impl Store {
         removed
     }
 
-    /// Removes every key that has a TTL, and returns their number.
-    pub(super) fn remove_volatile(&mut self, now_ms: i64) -> usize {
+    /// Removes the chosen keys that have a TTL, and returns their number.
+    pub(super) fn remove_volatile(
+        &mut self,
+        now_ms: i64,
+        is_chosen: impl Fn(&[u8]) -> bool,
+    ) -> usize {
         self.expire_all(now_ms);
 
         let mut volatile = Vec::new();
         for (database, entries) in self.databases.iter().enumerate() {
-            let with_ttl = entries.iter().filter(|(_, it)| it.expires_at.is_some());
+            let with_ttl = entries
+                .iter()
+                .filter(|(key, it)| it.expires_at.is_some() && is_chosen(key));
             volatile.extend(with_ttl.map(|(key, _)| (database, key.clone())));
         }
 

@@ -1,6 +1,6 @@
 //! The network, node and client faults of the general scenario.
 
-use super::oracle::readers;
+use super::oracle::{Victims, readers};
 use super::plan::Breakage;
 use super::scenario::{MAX_RATE, Run};
 use super::timeline::Lane;
@@ -328,9 +328,11 @@ impl Run<'_> {
 
         let any = self.dice.index(self.plan.nodes);
         let key = self.key();
+        let victims = self.dice.pick(&[Victims::All, Victims::AllButTheDate]);
         for node in self.dice.pick(&[0, any])..self.plan.nodes {
-            self.note(Lane::Node(node), || "evicts its keys".into());
-            self.oracle.evict(&self.site, &mut self.world, node, &key);
+            self.note(Lane::Node(node), || format!("evicts {victims:?}"));
+            self.oracle
+                .evict(&self.site, &mut self.world, node, &key, victims);
         }
 
         self.pass(self.plan.latency);

@@ -39,6 +39,12 @@ pub enum Breakage {
     IgnoredEvictions,
     /// Servers hide their promotions, and rivals are new nevertheless.
     HiddenPromotions,
+    /// Servers hide that they have loaded keys, and rivals for a long lock are new nevertheless.
+    HiddenLoads,
+    /// The holder relies on a long `at_least`, but its rivals' guard covers only the TTL.
+    TrustedAtLeast,
+    /// Servers deny the key that dates an eviction, and the oracle does not allow for that.
+    DeniedDates,
 }
 
 impl Breakage {
@@ -54,9 +60,12 @@ impl Breakage {
             Self::Polling | Self::ShortPeriods => Scenario::Queue,
             Self::UnlistedLeader => Scenario::Planned,
             Self::PausedCleanup | Self::MisleadingServers => Scenario::Brief,
-            Self::FalseDurability | Self::IgnoredEvictions | Self::HiddenPromotions => {
-                Scenario::Takeover
-            }
+            Self::FalseDurability
+            | Self::IgnoredEvictions
+            | Self::HiddenPromotions
+            | Self::HiddenLoads
+            | Self::TrustedAtLeast
+            | Self::DeniedDates => Scenario::Takeover,
         }
     }
 }

@@ -22,6 +22,7 @@ pub enum Rule {
     FalseLoss,
     HiddenLoss,
     Spin,
+    Traffic,
     Interface,
     Time,
     Outage,
@@ -35,6 +36,7 @@ pub enum Rule {
     Survival,
     Repair,
     Liveness,
+    OldEvent,
     Recovery,
     Isolation,
 }
@@ -57,6 +59,7 @@ impl Rule {
                 | Self::Survival
                 | Self::Repair
                 | Self::Liveness
+                | Self::OldEvent
                 | Self::Recovery
                 | Self::Isolation
         )

@@ -3,7 +3,7 @@
 //! It uses the network and the bytes that a client has sent and received, so that it does not
 //! depend on the engine's own view.
 
-use super::{OperationKind, Oracle};
+use super::{OperationKind, Oracle, is_sentinel, server_of};
 use crate::simulate::sent::{Verb, classify, sets_expiry};
 use redlock_core::{Client, ConnectionId, Instant, NodeId};
 use redlock_sim::{Arrival, Delivery, World};
@@ -51,14 +51,10 @@ impl Connections {
         id: ConnectionId,
         is_always_new: impl Fn(usize) -> bool,
     ) {
-        let open = world.network().open_connections(client);
-        let Some(&(_, server)) = open.iter().find(|(other, _)| *other == id) else {
+        let Some(server) = server_of(world, client, id).filter(|it| !is_sentinel(world, *it))
+        else {
             return;
         };
-        let mut deployments = world.deployments().iter();
-        if deployments.any(|it| it.sentinels().contains(&server)) {
-            return;
-        }
 
         let run_id = world.servers()[server].run_id().to_owned();
         let is_new = is_always_new(server) || self.run_ids.get(&id.node) != Some(&run_id);

@@ -3,12 +3,37 @@
 use super::support::after;
 use super::{Acquiring, Oracle};
 use crate::simulate::Rule;
-use crate::simulate::site::Site;
-use redlock_core::Instant;
+use crate::simulate::site::{EVICTION_DATE, MIN_GUARD, Site};
+use redlock_core::{Config, Instant};
 use redlock_sim::World;
 use std::time::Duration;
 
-/// The eviction of all of a server's locks.
+/// A key of another application.
+const CACHE_KEY: &[u8] = b"cached";
+
+/// Which of its keys with a TTL a server evicts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::simulate) enum Victims {
+    All,
+    /// The date of an earlier eviction stays, and must not count for this one.
+    AllButTheDate,
+    OnlyTheDate,
+    OtherData,
+}
+
+impl Victims {
+    fn include(self, key: &[u8]) -> bool {
+        let is_date = key.ends_with(EVICTION_DATE.as_bytes());
+        match self {
+            Self::All => true,
+            Self::AllButTheDate => !is_date,
+            Self::OnlyTheDate => is_date,
+            Self::OtherData => key == CACHE_KEY,
+        }
+    }
+}
+
+/// An eviction. A client cannot tell which keys it has removed.
 #[derive(Debug)]
 pub(super) struct Eviction {
     node: usize,
@@ -19,17 +44,28 @@ pub(super) struct Eviction {
 }
 
 impl Oracle {
-    /// Makes the primary of `key` on a node evict its keys.
+    /// Makes the primary of `key` on a node evict keys. Returns whether it had any of the victims.
     pub(in crate::simulate) fn evict(
         &mut self,
         site: &Site,
         world: &mut World,
         node: usize,
         key: &[u8],
-    ) {
+        victims: Victims,
+    ) -> bool {
         let server = site.primaries(world, node, key)[0];
-        if world.with_server(server, |server, now| server.evict(now)) > Some(0) {
-            self.facts.has_eviction = true;
+        let evicted = world.with_server(server, |server, now| {
+            if victims == Victims::OtherData {
+                server.put(CACHE_KEY, b"", Some(MIN_GUARD), now);
+            }
+            server.evict_some(now, |key| victims.include(key))
+        });
+        if evicted <= Some(0) {
+            return false;
+        }
+
+        self.facts.evicted.insert(server);
+        if !self.facts.unguarded.contains(&node) {
             self.evictions.push(Eviction {
                 node,
                 server,
@@ -37,6 +73,13 @@ impl Oracle {
                 at: world.now(),
             });
         }
+        true
+    }
+
+    /// Returns the shortest guard that a client with this configuration gives any lock.
+    pub(super) fn least_guard(&self, config: &Config) -> Duration {
+        let default = self.has_guard.then(|| config.default_ttl().max(MIN_GUARD));
+        config.restart_guard().or(default).unwrap_or_default()
     }
 
     /// Checks that a quorum may vote for a grant, given the evictions from before its acquire.
@@ -75,6 +118,6 @@ impl Oracle {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Guarded {
     pub(super) asked_at: Instant,
-    /// Its TTL, or `at_least` if that is longer.
+    /// The longest of its TTL, its `at_least` and its client's least guard.
     pub(super) period: Duration,
 }

@@ -55,7 +55,8 @@ impl NewServers {
 }
 
 impl Oracle {
-    /// Records which pending acquires have met a server that has just started.
+    /// Records which pending acquires have met a server that has just started, or a guard that
+    /// their client has [found](super::found_guards).
     pub(super) fn follow_restarts(&mut self, world: &World) {
         let now = world.now();
         let new = &mut self.new_servers;
@@ -67,20 +68,23 @@ impl Oracle {
         }
 
         for (client, known) in self.clients.iter().enumerate() {
+            let new = &mut self.new_servers;
             if now < new.new_until && world.is_paused(client) {
                 new.late_readers.entry(client).or_default();
             }
             let late_until = new.late_readers.get(&client).copied().unwrap_or_default();
-            let until = new.new_until.max(late_until);
-            if now >= until {
-                continue;
-            }
+            let new_until = new.new_until.max(late_until);
 
             for (operation, (kind, _)) in &known.pending {
-                if *kind == OperationKind::Acquire {
-                    let postponed = new.postponed.entry((client, *operation)).or_default();
+                let request = known.requests.get(operation);
+                let found_until = request.and_then(|it| self.found_guard_end(world, client, it));
+                let until = new_until.max(found_until.unwrap_or_default());
+
+                if *kind == OperationKind::Acquire && now < until {
+                    let postponed = &mut self.new_servers.postponed;
+                    let postponed = postponed.entry((client, *operation)).or_default();
                     postponed.by += until.saturating_duration_since(now.max(postponed.until));
-                    postponed.until = until;
+                    postponed.until = until.max(postponed.until);
                 }
             }
         }

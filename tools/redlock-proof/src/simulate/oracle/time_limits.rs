@@ -9,6 +9,7 @@ impl Oracle {
     pub(in crate::simulate) fn resuming(&mut self, world: &World, client: usize) {
         if world.is_paused(client) {
             self.new_servers.on_resume(client, world.now());
+            self.clients[client].first_handshakes.on_resume(world.now());
             self.allow_grace(world, client);
         }
     }

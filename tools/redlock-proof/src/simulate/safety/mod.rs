@@ -161,9 +161,15 @@ impl Run<'_> {
     fn deny_info(&mut self, server: usize) {
         self.note(Lane::World, || format!("server {server} denies INFO"));
         self.oracle.without_run_id.insert(server);
-        self.world.with_server(server, |server, _| {
-            server.fail_always("info", "ERR unknown command 'INFO'");
-        });
+
+        // The default guard refuses a RESP3 server that has renamed `INFO`, but not a proxy's error.
+        let error = if self.site.has_guard {
+            "ERR unsupported command 'INFO'"
+        } else {
+            "ERR unknown command 'INFO'"
+        };
+        self.world
+            .with_server(server, |server, _| server.fail_always("info", error));
     }
 
     fn take_step(&mut self) {

@@ -1,8 +1,9 @@
 //! The ways in which the servers lose the holder's lock.
 
 use super::{HOLDER, NAMES, Run};
-use crate::simulate::site::{CUT_OFF_WRITES, endpoint};
-use crate::simulate::{Dice, Topology};
+use crate::simulate::oracle::Victims;
+use crate::simulate::site::{CUT_OFF_WRITES, POLICY_INTERVAL, endpoint, guard_time};
+use crate::simulate::{Dice, Lane, Topology};
 use redlock_core::Instant;
 use redlock_sim::topology::Step;
 use redlock_sim::{ConnectionFault, Memory};
@@ -14,17 +15,23 @@ const DOWN_AFTER: Duration = Duration::from_secs(5);
 /// The longest time for an election, and for the Sentinels to announce its result.
 const ELECTION: Duration = Duration::from_secs(1);
 
-/// How long a connected client may take to notice a new eviction policy (R37).
-const POLICY_INTERVAL: Duration = Duration::from_secs(10);
+/// The replies of a server that denies `INFO`, and of one that has renamed it.
+const INFO_DENIALS: [&str; 2] = [
+    "NOPERM User default has no permissions to run the 'info' command",
+    "ERR unknown command 'INFO'",
+];
 
-const INFO_DENIAL: &str = "NOPERM User default has no permissions to run the 'info' command";
+/// The TTLs of the key in a snapshot: it has expired by the restart, or it has not.
+const SNAPSHOT_TTLS: [Duration; 2] = [Duration::from_secs(1), Duration::from_hours(1)];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Loss {
     /// Every server crashes without persistence.
     Crash,
-    /// The same, and the servers return with an ACL that denies `INFO`.
+    /// The same, and the servers return without a usable `INFO`.
     CrashWithDenial,
+    /// Every server crashes, and loads a snapshot from before the lock.
+    Snapshot,
     /// Every primary evicts its keys.
     Eviction,
     /// An operator promotes a replica that lacks the lock. Independent servers restart empty.
@@ -44,9 +51,10 @@ impl Loss {
         };
 
         match dice.below(100) {
-            0..25 => Self::Crash,
-            25..28 => Self::CrashWithDenial,
-            28..55 => Self::Eviction,
+            0..19 => Self::Crash,
+            19..22 => Self::CrashWithDenial,
+            22..40 => Self::Snapshot,
+            40..64 => Self::Eviction,
             _ => dice.pick(promotions),
         }
     }
@@ -72,8 +80,25 @@ impl Run<'_> {
         if self.loss == Loss::Eviction && self.dice.chance(35) {
             self.site.allow_evictions(&mut self.world);
         }
+        if self.loss == Loss::Eviction && self.dice.chance(25) {
+            self.deny_dates();
+        }
+        if self.loss == Loss::Snapshot {
+            let ttl = self.dice.pick(&SNAPSHOT_TTLS);
+            self.site.with_data_servers(&mut self.world, |server, now| {
+                server.put(b"saved", b"", Some(ttl), now);
+                server.save();
+            });
+        }
         if self.loss.is_promotion() && self.site.hides_history {
             self.count("takeover: hidden history");
+        }
+
+        // Every quorum still needs a node that has its guard.
+        if self.site.len() >= 3 && self.dice.chance(25) {
+            self.count("takeover: guard=off on a minority");
+            let node = self.dice.index(self.site.len());
+            self.site.add_option(node, "guard=off");
         }
 
         // One replica acknowledges the lock, and another is promoted.
@@ -94,6 +119,27 @@ impl Run<'_> {
         }
     }
 
+    /// Sometimes lets the clients date an eviction, which must not shorten the guard of the loss.
+    pub(super) fn evict_earlier(&mut self) {
+        if self.loss != Loss::Eviction || !self.dice.chance(40) {
+            return;
+        }
+
+        self.count("takeover: earlier eviction");
+        self.evict(Victims::OtherData);
+
+        // A client that has not used the lock's shard or the new policy needs an attempt to notice it.
+        self.start_bystander(HOLDER, None, Duration::ZERO);
+        self.pass(POLICY_INTERVAL + guard_time(self.lease.max(self.at_least), false));
+    }
+
+    pub(super) fn deny_dates(&mut self) {
+        self.denies_dates = true;
+        self.oracle.facts.stores_dates = false;
+        self.site
+            .deny_eviction_dates(&mut self.world, &mut self.dice);
+    }
+
     /// Keeps all further writes from the replica that a failover would promote.
     pub(super) fn stall_replicas(&mut self) {
         for node in 0..self.site.len() {
@@ -106,8 +152,12 @@ impl Run<'_> {
 
     pub(super) fn lose_lock(&mut self) -> Option<()> {
         match self.loss {
-            Loss::Crash | Loss::CrashWithDenial => self.crash(),
-            Loss::Eviction => self.evict(),
+            Loss::Crash | Loss::CrashWithDenial | Loss::Snapshot => self.crash(),
+            Loss::Eviction => {
+                self.count("takeover: eviction");
+                let victims = self.dice.pick(&[Victims::All, Victims::AllButTheDate]);
+                self.evict(victims);
+            }
             Loss::ForcedFailover => {
                 for node in 0..self.site.len() {
                     self.force_failover(node);
@@ -124,39 +174,53 @@ impl Run<'_> {
     }
 
     fn crash(&mut self) {
-        self.count("takeover: crash");
-        self.restart_empty();
+        let memory = if self.loss == Loss::Snapshot {
+            self.count("takeover: snapshot");
+            Memory::Saved
+        } else {
+            self.count("takeover: crash");
+            Memory::Lose
+        };
+        self.restart(memory);
 
         // The holder may have restored its key in between.
         if self.dice.chance(30) {
-            self.pass_up_to(self.ttl / 4);
+            self.pass_up_to(self.lease / 4);
             self.count("second crash");
-            self.restart_empty();
+            self.restart(memory);
         }
     }
 
-    fn restart_empty(&mut self) {
+    fn restart(&mut self, memory: Memory) {
         self.site
             .with_data_servers(&mut self.world, |server, _| server.stop());
-        self.pass_up_to(self.ttl / 2);
+        self.pass_up_to(self.lease / 2);
 
         if self.loss == Loss::CrashWithDenial {
             self.count("INFO denied after a crash");
+            let denial = self.dice.pick(&INFO_DENIALS);
             self.site.with_data_servers(&mut self.world, |server, _| {
-                server.fail_always("info", INFO_DENIAL);
+                server.fail_always("info", denial);
             });
         }
         self.site.with_data_servers(&mut self.world, |server, now| {
-            server.restart(Memory::Lose, now);
+            server.restart(memory, now);
         });
     }
 
-    fn evict(&mut self) {
-        self.count("takeover: eviction");
+    /// Makes the lock's primary on every node evict keys. Returns whether any had one of the victims.
+    pub(super) fn evict(&mut self, victims: Victims) -> bool {
+        self.timeline.note(self.world.now(), Lane::World, || {
+            format!("evicted: {victims:?}")
+        });
         let key = self.site.key(NAMES[0].as_bytes());
+        let mut has_evicted = false;
         for node in 0..self.site.len() {
-            self.oracle.evict(&self.site, &mut self.world, node, &key);
+            has_evicted |= self
+                .oracle
+                .evict(&self.site, &mut self.world, node, &key, victims);
         }
+        has_evicted
     }
 
     fn force_failover(&mut self, node: usize) {

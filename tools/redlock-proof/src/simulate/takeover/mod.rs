@@ -1,9 +1,10 @@
 //! Clients with the default settings, on servers that [lose a held lock](losses).
 //!
 //! No [rival](rivals) may get the lock before a deadline that its holder has reported, even if the
-//! holder has reported the loss since (R25, R37).
+//! holder has reported the loss since (R25, R37). Each run ends with an [old eviction](old_evictions).
 
 mod losses;
+mod old_evictions;
 mod rivals;
 
 use self::losses::{Loss, Partition};
@@ -11,7 +12,7 @@ use super::oracle::{OperationKind, Oracle};
 use super::site::Site;
 use super::{Breakage, Dice, Lane, Outcome, Rule, Timeline, Topology};
 use redlock_core::{AcquireRequest, Config, Event, Instant, LockId, NodeId, OperationId};
-use redlock_sim::{Connects, Flow, Link, World};
+use redlock_sim::{Connects, Flow, Imitation, Link, World};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -20,6 +21,9 @@ const NAMES: [&str; 2] = ["a", "{a}1"];
 
 /// A TTL that outlasts the time for which a new client waits for a new server.
 const LONG_TTL: Duration = Duration::from_secs(30);
+
+/// An `at_least` that outlasts every guard of either TTL, as that of a cron job does.
+const LONG_AT_LEAST: Duration = Duration::from_secs(50);
 
 /// The time in which a holder reconnects after a restart, and restores its key.
 const RESTORATION: Duration = Duration::from_secs(4);
@@ -42,7 +46,13 @@ struct Run<'a> {
     timeline: Timeline,
     loss: Loss,
     holder: Holder,
-    ttl: Duration,
+    breakage: Option<Breakage>,
+    /// For how long the holder and its rivals rely on a key without a reply.
+    lease: Duration,
+    /// Whether the lease comes from `at_least` without renewal, instead of from the TTL.
+    is_unrenewed: bool,
+    /// The `at_least` of the holder, and of some rivals.
+    at_least: Duration,
     is_shared: bool,
     /// How many of the [`NAMES`] the holder takes.
     names: usize,
@@ -53,6 +63,9 @@ struct Run<'a> {
     kept_until: Instant,
     partition: Option<Partition>,
     has_restarted_sentinels: bool,
+    denies_dates: bool,
+    /// The nodes that each client has last reported as quarantined.
+    quarantined: BTreeSet<(usize, NodeId)>,
     /// The acquires of other names that have no result yet, each with its client.
     bystanders: BTreeSet<(usize, OperationId)>,
     rival_grants: usize,
@@ -77,8 +90,23 @@ pub(super) fn run(
     break_assumption(&mut site, &mut world, breakage);
 
     // The oracle's own rules expect the servers to keep their keys.
-    let oracle = Oracle::new(&site, &world, NAMES.map(Vec::from).into(), false);
+    let mut oracle = Oracle::new(&site, &world, NAMES.map(Vec::from).into(), false);
+    oracle.facts.stores_dates = true;
+
     let is_shared = dice.chance(25);
+    // Only a long lock depends on the keys that a server has loaded.
+    let is_long = dice.chance(if loss == Loss::Snapshot { 75 } else { 33 });
+    let lease = if is_long {
+        LONG_TTL
+    } else {
+        Config::DEFAULT_TTL
+    };
+    let at_least = dice.pick(&[
+        Duration::ZERO,
+        Duration::ZERO,
+        Config::DEFAULT_TTL,
+        LONG_AT_LEAST,
+    ]);
     let mut holders = vec![
         Holder::Running,
         Holder::Running,
@@ -90,7 +118,10 @@ pub(super) fn run(
     let mut run = Run {
         loss,
         holder: dice.pick(&holders),
-        ttl: dice.pick(&[Config::DEFAULT_TTL, Config::DEFAULT_TTL, LONG_TTL]),
+        breakage,
+        lease,
+        is_unrenewed: is_long && !is_shared && dice.chance(30),
+        at_least: if is_shared { Duration::ZERO } else { at_least },
         is_shared,
         names: if is_shared { 1 } else { dice.pick(&[1, 1, 2]) },
         dice,
@@ -103,6 +134,8 @@ pub(super) fn run(
         kept_until: Instant::ZERO,
         partition: None,
         has_restarted_sentinels: false,
+        denies_dates: false,
+        quarantined: BTreeSet::new(),
         bystanders: BTreeSet::new(),
         rival_grants: 0,
     };
@@ -114,6 +147,8 @@ pub(super) fn run(
 fn break_assumption(site: &mut Site, world: &mut World, breakage: Option<Breakage>) {
     if breakage == Some(Breakage::HiddenPromotions) {
         site.with_data_servers(world, |server, _| server.hide_history());
+    } else if breakage == Some(Breakage::HiddenLoads) {
+        site.with_data_servers(world, |server, _| server.imitate(Imitation::Dragonfly));
     }
 
     for node in 0..site.len() {
@@ -148,21 +183,31 @@ impl Run<'_> {
         }
         self.pass(Duration::from_secs(3));
         self.set_policy_late();
+        self.evict_earlier();
 
         self.hold()?;
         if let Some(rival) = idle.take_if(|_| self.dice.chance(50)) {
             self.compete(rival);
         }
-        self.pass_up_to(self.ttl / 2);
+        self.pass_up_to(self.lease / 2);
 
         self.disable_holder();
         self.lose_lock()?;
-        if self.loss == Loss::Crash && self.holder == Holder::Running && self.dice.chance(40) {
+        if matches!(self.loss, Loss::Crash | Loss::Snapshot)
+            && self.holder == Holder::Running
+            && self.dice.chance(40)
+        {
             self.drop_restored_lock();
         }
         self.let_rivals_arrive(idle)?;
         self.check_rivals();
-        self.check_settled_server()
+
+        // Only Sentinels show the age of a hidden promotion.
+        if self.site.hides_history && self.has_restarted_sentinels {
+            return Some(());
+        }
+        self.check_settled_server()?;
+        self.check_old_eviction()
     }
 
     fn add_client(&mut self) -> Option<usize> {
@@ -176,8 +221,18 @@ impl Run<'_> {
 
         let entropy = self.world.entropy();
         let request = AcquireRequest::all(NAMES.into_iter().take(self.names), entropy);
-        let request = self.add_options(request.ttl(self.ttl), self.is_shared);
+        let request = self.add_options(request, self.is_shared);
+        let mut request = self.add_lease(request, self.at_least);
+        if self.breakage == Some(Breakage::TrustedAtLeast) {
+            request = request.no_renewal();
+        }
+
         let at_least = request.named_at_least();
+        if self.is_unrenewed {
+            self.count("takeover: at_least without renewal");
+        } else if at_least > self.lease && self.loss.is_promotion() {
+            self.count("takeover: long at_least in a failover");
+        }
         self.acquire(HOLDER, request, entropy)?;
         self.pass(Duration::from_millis(500));
 
@@ -247,14 +302,20 @@ impl Run<'_> {
         }
     }
 
+    /// Gives a request the run's lease. A renewed lock also gets `at_least`.
+    fn add_lease(&self, request: AcquireRequest, at_least: Duration) -> AcquireRequest {
+        if self.is_unrenewed {
+            request.no_renewal().at_least(self.lease)
+        } else {
+            request.ttl(self.lease).at_least(at_least)
+        }
+    }
+
     fn add_options(&mut self, mut request: AcquireRequest, is_shared: bool) -> AcquireRequest {
         if is_shared {
             request = request.shared();
         } else if self.dice.chance(25) {
             request = request.fenced();
-        }
-        if !is_shared && self.dice.chance(15) {
-            request = request.at_least(Config::DEFAULT_TTL);
         }
         if self.dice.chance(25) {
             request = request.watch_loss();
@@ -306,6 +367,10 @@ impl Run<'_> {
             } = event
             {
                 self.on_grant(client, operation, lock);
+            } else if let Event::NodeQuarantined { node, .. } = event {
+                self.quarantined.insert((client, node));
+            } else if let Event::QuarantineOver { node } = event {
+                self.quarantined.remove(&(client, node));
             }
         }
 
@@ -318,11 +383,11 @@ impl Run<'_> {
     }
 
     fn on_grant(&mut self, client: usize, operation: OperationId, lock: LockId) {
-        if client == HOLDER {
-            self.held = Some(lock);
+        if self.bystanders.remove(&(client, operation)) {
             return;
         }
-        if self.bystanders.remove(&(client, operation)) {
+        if client == HOLDER {
+            self.held = Some(lock);
             return;
         }
 

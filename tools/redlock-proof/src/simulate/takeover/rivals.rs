@@ -3,8 +3,9 @@
 
 use super::losses::Loss;
 use super::{HOLDER, Holder, NAMES, Run};
+use crate::simulate::site::MIN_GUARD;
 use crate::simulate::{Rule, Topology};
-use redlock_core::{AcquireRequest, Config, Instant};
+use redlock_core::{AcquireRequest, Config, Instant, OperationId};
 use redlock_sim::Belief;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ const NOTICE: Duration = Duration::from_secs(16);
 const FOR_EVER: Duration = Duration::from_secs(600);
 
 /// The time for a new client's lookup, its handshakes and one attempt.
-const FIRST_ATTEMPT: Duration = Duration::from_secs(2);
+pub(super) const FIRST_ATTEMPT: Duration = Duration::from_secs(2);
 
 impl Run<'_> {
     /// Returns whether R25 keeps a client from the lock that starts after the loss.
@@ -27,11 +28,12 @@ impl Run<'_> {
             return false;
         }
 
-        // A new client waits only 10 s for a new server. A longer lock relies on its holder, which
-        // restores the key.
+        // A new client waits only 10 s for a server that shows no loaded keys. A longer lock relies on
+        // its holder, which restores the key.
         let has_restart = self.loss == Loss::Crash
+            || (self.loss == Loss::Snapshot && self.site.imitation.is_some())
             || (self.loss == Loss::ForcedFailover && self.site.topology == Topology::Mixed);
-        !has_restart || self.ttl == Config::DEFAULT_TTL || self.holder == Holder::Running
+        !has_restart || self.lease == Config::DEFAULT_TTL || self.holder == Holder::Running
     }
 
     /// Starts the acquires of the `idle` client and of new ones, mostly within the lock's lifetime.
@@ -42,7 +44,9 @@ impl Run<'_> {
         }
 
         while idle.is_some() || new > 0 {
-            let longest = self.dice.pick(&[Duration::ZERO, self.ttl / 4, self.ttl]);
+            let longest = self
+                .dice
+                .pick(&[Duration::ZERO, self.lease / 4, self.lease]);
             self.pass_up_to(longest);
             if self.dice.chance(20) {
                 self.restart_sentinels();
@@ -66,12 +70,15 @@ impl Run<'_> {
     /// Starts new clients, which acquire together, either at once or after connecting.
     fn start_new_rivals(&mut self, count: usize) -> Option<()> {
         self.count("takeover: new rival");
+        if self.loss == Loss::Snapshot && self.lease > MIN_GUARD && self.holder != Holder::Running {
+            self.count("takeover: long lock after a snapshot");
+        }
         let rivals: Vec<usize> = (0..count)
             .map(|_| self.add_client())
             .collect::<Option<_>>()?;
 
         if self.dice.chance(40) {
-            self.pass_up_to(self.ttl / 4);
+            self.pass_up_to(self.lease / 4);
         }
         for rival in rivals {
             self.compete(rival);
@@ -83,17 +90,27 @@ impl Run<'_> {
         let entropy = self.world.entropy();
         let is_semaphore = self.dice.chance(15);
         let names = if is_semaphore { self.names } else { 1 };
-        let request = AcquireRequest::all(NAMES.into_iter().take(names), entropy)
-            .ttl(self.ttl)
-            .wait(FOR_EVER);
+        let request = AcquireRequest::all(NAMES.into_iter().take(names), entropy).wait(FOR_EVER);
+        let is_shared =
+            !is_semaphore && !self.is_shared && !self.is_unrenewed && self.dice.chance(25);
+        let at_least = self.draw_at_least(is_shared, self.at_least.max(Config::DEFAULT_TTL));
+        let request = self.add_lease(request, at_least);
 
         if is_semaphore {
             self.oracle
                 .acquire_any(&mut self.world, client, request, entropy, Instant::MAX);
         } else {
-            let is_shared = !self.is_shared && self.dice.chance(25);
             let request = self.add_options(request, is_shared);
             self.acquire(client, request, entropy);
+        }
+    }
+
+    /// Returns `period` for some exclusive locks, and otherwise zero.
+    fn draw_at_least(&mut self, is_shared: bool, period: Duration) -> Duration {
+        if !is_shared && self.dice.chance(20) {
+            period
+        } else {
+            Duration::ZERO
         }
     }
 
@@ -126,27 +143,37 @@ impl Run<'_> {
         }
 
         self.count("takeover: default wait");
-        self.start_bystander(None)
+        let client = self.add_client()?;
+        let at_least = self.draw_at_least(false, Config::DEFAULT_TTL);
+        self.start_bystander(client, None, at_least).map(drop)
     }
 
-    fn start_bystander(&mut self, wait: Option<Duration>) -> Option<()> {
-        let client = self.add_client()?;
+    /// Starts an acquire of any type, for a name that no other acquire uses.
+    pub(super) fn start_bystander(
+        &mut self,
+        client: usize,
+        wait: Option<Duration>,
+        at_least: Duration,
+    ) -> Option<OperationId> {
+        let name = format!("{{a}}free{}", self.world.seed());
         let entropy = self.world.entropy();
-        let mut request = AcquireRequest::new(format!("{{a}}free{client}"), entropy).no_renewal();
+        let mut request = AcquireRequest::new(name, entropy)
+            .no_renewal()
+            .at_least(at_least);
         if let Some(wait) = wait {
             request = request.wait(wait);
         }
 
         let operation = if self.dice.chance(25) {
             self.oracle
-                .acquire_any(&mut self.world, client, request, entropy, Instant::MAX)
+                .acquire_any(&mut self.world, client, request, entropy, Instant::MAX)?
         } else {
-            let is_shared = self.dice.chance(25);
+            let is_shared = at_least.is_zero() && self.dice.chance(25);
             let request = self.add_options(request, is_shared);
-            self.acquire(client, request, entropy)
+            self.acquire(client, request, entropy)?
         };
-        self.bystanders.insert((client, operation?));
-        Some(())
+        self.bystanders.insert((client, operation));
+        Some(operation)
     }
 
     /// Checks that a rival gets the lock in the end. A holder whose lock has survived releases it.
@@ -155,10 +182,12 @@ impl Run<'_> {
             self.end_denial();
         }
 
-        self.pass(self.site.longest_guard(&self.world, self.ttl) + NOTICE);
+        // The guard of an eviction also covers `at_least`, and a restored key stays that long.
+        let period = self.lease.max(self.at_least);
+        self.pass(self.site.longest_guard(&self.world, period) + NOTICE);
         if let Some(lock) = self.held.filter(|lock| self.world.is_held(HOLDER, *lock)) {
             self.release(lock);
-            self.pass(self.ttl);
+            self.pass(self.lease);
         }
 
         if self.rival_grants == 0 {
@@ -171,7 +200,7 @@ impl Run<'_> {
 
     /// Grants `INFO` again once the lost lock has ended. The acquires so far have failed.
     fn end_denial(&mut self) {
-        self.pass(self.ttl);
+        self.pass(self.lease);
         self.site
             .with_data_servers(&mut self.world, |server, _| server.clear_failures());
         if let Some(rival) = self.add_client() {
@@ -181,20 +210,12 @@ impl Run<'_> {
 
     /// Checks that a new client no longer waits, even if the Sentinels have restarted.
     pub(super) fn check_settled_server(&mut self) -> Option<()> {
-        // No server shows the age of an eviction, and only Sentinels show that of a hidden promotion.
-        if self.loss == Loss::Eviction || (self.site.hides_history && self.has_restarted_sentinels)
-        {
-            return Some(());
-        }
         if !self.site.hides_history {
             self.restart_sentinels();
         }
 
         self.count("new client of a settled server");
-        self.start_bystander(Some(FIRST_ATTEMPT))?;
-        self.pass(FIRST_ATTEMPT);
-        self.check_bystanders();
-        Some(())
+        self.check_new_client().map(drop)
     }
 
     fn check_bystanders(&mut self) {

@@ -44,6 +44,7 @@ impl Run<'_> {
                 recovered: Instant::MAX,
                 is_takeover: true,
             };
+            self.oracle.facts.has_false_replica |= self.is_false_replica(&period);
             self.inject(&period);
             self.health.periods.push(period);
 
@@ -197,12 +198,18 @@ impl Run<'_> {
         }
     }
 
+    /// Returns whether a member reports the role of a replica, and the slot map that of a primary.
+    fn is_false_replica(&self, period: &Period) -> bool {
+        matches!(
+            period.fault,
+            Fault::Erring(_, Condition::Readonly | Condition::Masterdown)
+        ) && self.site.is_cluster(&self.world, period.node)
+    }
+
     /// Returns whether a fault restarts a server, or promotes a replica.
     fn is_takeover(&self, period: &Period) -> bool {
-        // The member reports the role of a replica, and the slot map that of a primary.
-        if let Fault::Erring(_, condition) = &period.fault {
-            return matches!(condition, Condition::Readonly | Condition::Masterdown)
-                && self.site.is_cluster(&self.world, period.node);
+        if self.is_false_replica(period) {
+            return true;
         }
         if period.fault != Fault::Change {
             return matches!(period.fault, Fault::Stopped(_) | Fault::Emptied);
