@@ -76,6 +76,8 @@ pub(super) struct Store {
     databases: Databases,
     /// The snapshot on the disk.
     saved: Databases,
+    /// No key expires before this time has passed, or `None` if that is unknown.
+    all_last_until: Option<i64>,
     key_events: Vec<KeyEvent>,
     /// Whether any client has enabled tracking. No events are recorded until then.
     is_watched: bool,
@@ -91,7 +93,8 @@ impl Store {
         self.databases.get(database)?.get(key)
     }
 
-    /// Like [`get`](Self::get). The caller reports a modification with [`changed`](Self::changed).
+    /// Like [`get`](Self::get). The caller reports a modification with [`changed`](Self::changed),
+    /// and leaves the expiry as it is.
     pub(super) fn get_mut(
         &mut self,
         database: usize,
@@ -119,6 +122,7 @@ impl Store {
     ) {
         if let Some(entries) = self.databases.get_mut(database) {
             entries.insert(key.to_vec(), Entry { value, expires_at });
+            self.note_expiry(expires_at);
             self.changed(key);
         }
     }
@@ -136,8 +140,15 @@ impl Store {
         };
 
         entry.expires_at = expires_at;
+        self.note_expiry(expires_at);
         self.changed(key);
         true
+    }
+
+    fn note_expiry(&mut self, expires_at: Option<i64>) {
+        self.all_last_until = self
+            .all_last_until
+            .min(Some(expires_at.unwrap_or(i64::MAX)));
     }
 
     pub(super) fn remove(&mut self, database: usize, key: &[u8]) -> bool {
@@ -190,6 +201,7 @@ impl Store {
         // Replicas need both the keys that disappear and those that the snapshot restores.
         self.note_all_changed();
         self.databases = self.saved.clone();
+        self.all_last_until = None;
         self.note_all_changed();
     }
 
@@ -208,6 +220,7 @@ impl Store {
     pub(super) fn replace_with(&mut self, source: &Self) {
         self.clear();
         self.databases = source.databases.clone();
+        self.all_last_until = None;
         drop(self.take_changes());
     }
 
@@ -240,16 +253,25 @@ impl Store {
 
     /// Removes all expired keys, as the active expiry cycle does.
     pub(super) fn expire_all(&mut self, now_ms: i64) {
+        // This runs at every tick, and a server can have thousands of keys.
+        if self.all_last_until >= Some(now_ms) {
+            return;
+        }
+
+        let mut first_expiry = i64::MAX;
         for entries in &mut self.databases {
-            // The events are recorded in the same pass, because this runs at every tick.
             entries.retain(|key, entry| {
                 let is_expired = has_expired(entry.expires_at, now_ms);
                 if is_expired && self.is_watched {
                     self.key_events.push(KeyEvent::Changed(key.clone()));
                 }
+                if !is_expired && let Some(at) = entry.expires_at {
+                    first_expiry = first_expiry.min(at);
+                }
                 !is_expired
             });
         }
+        self.all_last_until = Some(first_expiry);
     }
 
     /// Returns the earliest expiry of `keys` in all databases.
