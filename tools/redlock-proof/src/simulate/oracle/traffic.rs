@@ -72,7 +72,8 @@ impl Oracle {
 
         // Any server gets the request for its policy, but only together with an attempt.
         let asks_for_policy = sections.contains(&b"memory".as_slice());
-        let is_alone = sections.len() == commands.len();
+        let is_alone =
+            sections.len() == commands.len() && !self.may_hold_back_attempt(client, connection);
         let may_evict = world.servers()[server_of(world, client, connection)?].may_evict();
         if !may_evict && (is_alone || !asks_for_policy) {
             return Some("INFO to a server that cannot evict");
@@ -89,6 +90,13 @@ impl Oracle {
             .insert(connection, now)?;
         let is_early = now.saturating_duration_since(previous) + LATE_OBSERVATION < POLICY_INTERVAL;
         is_early.then_some("an early request for the eviction policy")
+    }
+
+    /// Returns whether an attempt can be waiting for a cluster's redirects to end.
+    fn may_hold_back_attempt(&self, client: usize, connection: ConnectionId) -> bool {
+        let known = &self.clients[client];
+        let is_active = !known.pending.is_empty() || !known.held.is_empty();
+        is_active && self.clusters.contains(&connection.node.index())
     }
 
     fn needless_date(

@@ -68,6 +68,8 @@ struct Run<'a> {
     quarantined: BTreeSet<(usize, NodeId)>,
     /// The acquires of other names that have no result yet, each with its client.
     bystanders: BTreeSet<(usize, OperationId)>,
+    /// Like `bystanders`, for those that a guard may refuse.
+    refusable: BTreeSet<(usize, OperationId)>,
     rival_grants: usize,
 }
 
@@ -137,6 +139,7 @@ pub(super) fn run(
         denies_dates: false,
         quarantined: BTreeSet::new(),
         bystanders: BTreeSet::new(),
+        refusable: BTreeSet::new(),
         rival_grants: 0,
     };
 
@@ -383,7 +386,8 @@ impl Run<'_> {
     }
 
     fn on_grant(&mut self, client: usize, operation: OperationId, lock: LockId) {
-        if self.bystanders.remove(&(client, operation)) {
+        let acquire = (client, operation);
+        if self.bystanders.remove(&acquire) || self.refusable.remove(&acquire) {
             return;
         }
         if client == HOLDER {

@@ -2,7 +2,7 @@
 //! one.
 
 use super::losses::Loss;
-use super::{HOLDER, Holder, NAMES, Run};
+use super::{HOLDER, Holder, LONG_TTL, NAMES, Run};
 use crate::simulate::site::MIN_GUARD;
 use crate::simulate::{Rule, Topology};
 use redlock_core::{AcquireRequest, Config, Instant, OperationId};
@@ -18,6 +18,9 @@ const FOR_EVER: Duration = Duration::from_secs(600);
 
 /// The time for a new client's lookup, its handshakes and one attempt.
 pub(super) const FIRST_ATTEMPT: Duration = Duration::from_secs(2);
+
+/// A TTL below the least guard.
+const SHORT_TTL: Duration = Duration::from_secs(5);
 
 impl Run<'_> {
     /// Returns whether R25 keeps a client from the lock that starts after the loss.
@@ -53,6 +56,9 @@ impl Run<'_> {
             }
             if self.dice.chance(25) {
                 self.start_default_wait()?;
+            }
+            if matches!(self.loss, Loss::Crash | Loss::Snapshot) && self.dice.chance(25) {
+                self.start_long_lock()?;
             }
 
             if let Some(rival) = idle.take_if(|_| new == 0 || self.dice.chance(50)) {
@@ -148,6 +154,26 @@ impl Run<'_> {
         self.start_bystander(client, None, at_least).map(drop)
     }
 
+    /// Starts a new client with a short wait for a long lock. A server that has loaded keys may refuse
+    /// it, but an empty one could be new, and must only postpone it.
+    fn start_long_lock(&mut self) -> Option<()> {
+        self.count("takeover: short wait for a long lock");
+        let client = self.add_client()?;
+        let entropy = self.world.entropy();
+        let request = AcquireRequest::new(format!("{{a}}long{client}"), entropy)
+            .ttl(LONG_TTL)
+            .no_renewal()
+            .wait(FIRST_ATTEMPT);
+
+        let acquire = (client, self.acquire(client, request, entropy)?);
+        if self.loss == Loss::Crash {
+            self.bystanders.insert(acquire);
+        } else {
+            self.refusable.insert(acquire);
+        }
+        Some(())
+    }
+
     /// Starts an acquire of any type, for a name that no other acquire uses.
     pub(super) fn start_bystander(
         &mut self,
@@ -162,6 +188,9 @@ impl Run<'_> {
             .at_least(at_least);
         if let Some(wait) = wait {
             request = request.wait(wait);
+        }
+        if wait == Some(FIRST_ATTEMPT) && self.dice.chance(25) {
+            request = request.ttl(SHORT_TTL);
         }
 
         let operation = if self.dice.chance(25) {
