@@ -1,13 +1,11 @@
 //! Blocks a thread on a future.
 
-use redlock_adapter::blocking::{Parker, Wait};
+use redlock_adapter::Shared;
+use redlock_adapter::blocking::{Wait, park_until};
 use redlock_adapter::task::Connections;
-use redlock_adapter::{LONGEST_SLEEP, Shared};
 use redlock_core::Instant;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
-use std::thread;
 use std::time::Duration;
 
 /// Blocks until an operation completes.
@@ -52,38 +50,4 @@ fn block_on<F: Future + Unpin>(
         (None, Wait::Until(until)) => park_until(|| shared.now(), until, &mut is_ready),
     }
     output
-}
-
-/// Calls `work` with the current thread's parker, and that parker as a waker.
-pub(crate) fn with_parker(work: impl FnOnce(&Parker, &Waker)) {
-    thread_local! {
-        /// Reused for all waits of a thread. A stale wake-up costs only one extra poll.
-        static PARKER: Arc<Parker> = Parker::current();
-    }
-
-    // Thread-locals may already be destroyed during thread exit.
-    let parker = PARKER
-        .try_with(Arc::clone)
-        .unwrap_or_else(|_| Parker::current());
-    work(&parker, &Arc::clone(&parker).into());
-}
-
-/// Sleeps until `is_ready` returns `true`, or until `until`. Checks once more at the deadline,
-/// because the wake-up may be late.
-pub(crate) fn park_until(
-    now: impl Fn() -> Instant,
-    until: Instant,
-    is_ready: &mut dyn FnMut(&Waker) -> bool,
-) {
-    with_parker(|parker, waker| {
-        let mut has_timed_out = false;
-        while !is_ready(waker) && !has_timed_out {
-            while !has_timed_out && !parker.was_woken() {
-                let left = until.saturating_duration_since(now());
-                has_timed_out = left.is_zero();
-                // Most timers stop during a suspend, so one long sleep could overrun `until`.
-                thread::park_timeout(left.min(LONGEST_SLEEP));
-            }
-        }
-    });
 }

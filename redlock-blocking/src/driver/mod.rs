@@ -4,12 +4,11 @@
 mod connector;
 mod socket;
 
-use crate::wait::{park_until, with_parker};
 use mio::{Events, Poll, Token};
-use redlock_adapter::blocking::{Handover, Reader, Scheduler, Wait};
+use redlock_adapter::blocking::{Handover, Reader, Scheduler, Wait, park_until, with_parker};
 use redlock_adapter::task::{Connections, Pump};
-use redlock_adapter::{Clock as _, Hub, Shared, SystemClock};
-use redlock_core::{Config, Instant};
+use redlock_adapter::{Hub, Shared};
+use redlock_core::Instant;
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Waker;
@@ -83,14 +82,8 @@ impl Scheduler for Reactor {
         Ok(())
     }
 
-    /// Writing the releases is not enough. The sockets of an exiting process reset their
-    /// connections, and a server then discards the commands that it has not run yet.
-    fn linger(&self, config: &Config, is_closed: &mut dyn FnMut(&Waker) -> bool) {
-        // The client's own clock may be one that a test has stopped.
-        let until = SystemClock
-            .now()
-            .saturating_add(config.node_timeout_for(Duration::MAX));
-        park_until(|| SystemClock.now(), until, is_closed);
+    fn lingers(&self) -> bool {
+        true
     }
 
     fn block_on(

@@ -1,15 +1,17 @@
 //! The parts of the blocking adapter that `redlock-sim` needs or that loom checks.
 
 mod handover;
+mod park;
 mod wake;
 
 use crate::task::{Connections, Pump, Transport};
 use crate::{BuildError, Hub, Shared};
-use redlock_core::{Config, Instant};
+use redlock_core::Instant;
 use std::sync::Arc;
 use std::task::Waker;
 
 pub use handover::{Handover, Reader};
+pub use park::{park_until, with_parker};
 pub use wake::Parker;
 
 /// Implemented by `redlock_blocking::Redlock`, so that `redlock-sim` can run it on a manual clock.
@@ -51,9 +53,11 @@ pub trait Scheduler: Send + Sync {
         is_ready: &mut dyn FnMut(&Waker) -> bool,
     );
 
-    /// Waits briefly for `is_closed` after the last handle was dropped, if the process may be about
-    /// to exit.
-    fn linger(&self, _config: &Config, _is_closed: &mut dyn FnMut(&Waker) -> bool) {}
+    /// Returns whether dropping the last handle waits for the replies to the last releases, because
+    /// the process may be about to exit.
+    fn lingers(&self) -> bool {
+        false
+    }
 }
 
 /// What a caller waits for.

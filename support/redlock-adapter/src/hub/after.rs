@@ -1,5 +1,6 @@
 //! Work deferred until the hub's mutex is released, so that user code never runs under it.
 
+use super::linger::Linger;
 use crate::observe::{Record, Reporter};
 use crate::system::callback::{Callback, contain};
 use crate::system::environment::CallbackRunner;
@@ -14,6 +15,8 @@ pub(crate) struct After {
     unwanted: Vec<Waker>,
     /// Log and metric updates. Subscribers and recorders are user code too.
     pub(crate) records: Vec<Record>,
+    /// What the thread waits for once the other work is done.
+    pub(super) linger: Option<Linger>,
 }
 
 impl After {

@@ -5,7 +5,7 @@ use crate::helpers::{LONG_TIMEOUT, new_runtime};
 use async_io::Async;
 use redlock_adapter::sockets::SockRef;
 use redlock_test::tls::TlsServer;
-use redlock_test::{Reply, assert_contains, eventually, requires};
+use redlock_test::{Reply, assert_contains, eventually, ms, requires};
 use redlock_tls::Tls;
 use std::io;
 use std::net::TcpStream;
@@ -85,6 +85,8 @@ fn blocked_tls_writes_are_resumed(adapter: Adapter) {
 
 fn assert_shutdown_releases(builder: Builder, server: &mut TlsServer) {
     let runtime = new_runtime();
+    // The last drop waits for one node timeout. The releases must still be sent after that.
+    let builder = builder.node_timeout(ms(500));
     let guards = acquire_locks(builder.driven_by(&runtime));
 
     server.while_frozen(|| {
