@@ -4,11 +4,13 @@ use redlock_test::nodes::{Nodes as _, SimulatedNodes};
 use redlock_test::{eventually, ms};
 use redlock_tokio::Redlock;
 use std::future::poll_fn;
+use std::net::TcpStream;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, mpsc};
 use std::task::{Context, Wake, Waker};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
+use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
 
 /// Long enough for an unwanted wake-up. A driver with a lock reads its clock once per second.
@@ -90,6 +92,35 @@ fn the_timers_of_a_held_lock_do_not_wake_the_application() {
         thread::sleep(QUIET);
         runtime.metrics().worker_park_count(0) == parks
     });
+}
+
+/// One worker watches both the sockets and the timers. This test uses a socket: on a busy machine,
+/// a timer can fire before the holder runs, and Tokio can then leave its task behind the holder.
+#[test]
+fn a_holder_that_blocks_its_worker_does_not_stall_the_runtime() {
+    let nodes = SimulatedNodes::start(1);
+    let mut runtime = Builder::new_multi_thread();
+    let runtime = runtime.worker_threads(4).enable_all().build().unwrap();
+    let redlock = runtime.block_on(Redlock::connect(nodes.urls())).unwrap();
+
+    // Whether the holder runs on that worker is a race, hence the rounds.
+    for round in 0..50 {
+        let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
+        let address = listener.local_addr().unwrap();
+        let (sender, accepted) = mpsc::channel();
+        runtime.spawn(async move { sender.send(listener.accept().await.is_ok()) });
+
+        // The fault needs workers that have gone to sleep.
+        thread::sleep(ms(10));
+
+        let redlock = redlock.clone();
+        let holder = runtime.spawn(async move {
+            let _guard = redlock.acquire(format!("report:{round}")).await.unwrap();
+            let _stream = TcpStream::connect(address).unwrap();
+            accepted.recv_timeout(Duration::from_secs(20))
+        });
+        assert_eq!(runtime.block_on(holder).unwrap(), Ok(true), "round {round}");
+    }
 }
 
 #[cfg(target_os = "linux")]

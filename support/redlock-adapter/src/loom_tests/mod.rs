@@ -8,6 +8,7 @@ mod cell;
 mod driver;
 mod handover;
 mod operations;
+mod takeover;
 
 use crate::system::environment::{Clock, Entropy, Environment, Process};
 use crate::test_util::{Inline, ms, poll};
