@@ -17,6 +17,8 @@ use std::time::Duration;
 /// would use up the time to connect.
 const IPV6_WAIT: Duration = Duration::from_secs(1);
 
+const ALIAS_WITHOUT_ADDRESS: &str = "the name is an alias, and the server gave no address for it";
+
 /// The addresses of a name. It is empty if a server has answered that there are none.
 pub(super) type Answer = Result<Vec<IpAddr>, NetError>;
 
@@ -121,6 +123,11 @@ impl Server {
     }
 }
 
+/// Returns whether the name exists, although the server has given no address for it.
+pub(super) fn is_alias(error: &NetError) -> bool {
+    matches!(error, NetError::Message(ALIAS_WITHOUT_ADDRESS))
+}
+
 fn records_of(response: &DnsResponse) -> Result<Records, NetError> {
     if response.response_code == ResponseCode::NXDomain {
         return Ok(Records::NoSuchName);
@@ -139,7 +146,7 @@ fn records_of(response: &DnsResponse) -> Result<Records, NetError> {
 
     // The name exists, so the search must not go on to another host's name.
     if ips.is_empty() && !response.answers.is_empty() {
-        return Err("the name is an alias, and the server gave no address for it".into());
+        return Err(NetError::Message(ALIAS_WITHOUT_ADDRESS));
     }
     Ok(Records::Addresses(ips))
 }

@@ -419,6 +419,52 @@ fn the_search_ends_if_all_servers_fail_for_a_name() {
     }
 }
 
+/// In Kubernetes, the node's own search domain precedes the full name of a Service.
+#[test]
+fn a_name_with_dots_is_asked_for_as_written_after_a_search_domain_has_failed() {
+    for failure in FAILURES.into_iter().chain([Reply::Silence]) {
+        let server = Mock::start(move |name, _| match name {
+            "x.y.a.test." => failure,
+            "x.y." => Reply::Address(PRIVATE),
+            _ => Reply::Address(PUBLIC),
+        });
+        let mut settings = settings(&[&server], &format!("{SEARCH}\noptions ndots:5"));
+        settings.options.timeout = Duration::from_secs(2);
+        settings.options.attempts = 1;
+
+        assert_eq!(look_up(&settings, "x.y").unwrap(), [PRIVATE], "{failure:?}");
+        assert_eq!(server.asked(), ["x.y.a.test.", "x.y."]);
+    }
+}
+
+#[test]
+fn the_failure_of_a_search_domain_is_reported_if_the_name_as_written_is_unknown() {
+    for ndots in [1, 5] {
+        let server = Mock::start(|name, _| match name {
+            "x.y.a.test." => Reply::Code(ResponseCode::ServFail),
+            "x.y." => UNKNOWN,
+            _ => Reply::Address(PUBLIC),
+        });
+        let settings = settings(&[&server], &format!("{SEARCH}\noptions ndots:{ndots}"));
+
+        let error = look_up(&settings, "x.y").unwrap_err().to_string();
+        assert!(error.contains("Server Failure"), "{error}");
+    }
+}
+
+#[test]
+fn an_alias_without_an_address_does_not_lead_to_the_name_as_written() {
+    let first = Mock::start(|name, _| match name {
+        "x.y.a.test." => Reply::Alias,
+        _ => Reply::Address(PUBLIC),
+    });
+    let refusing = Mock::always(Reply::Code(ResponseCode::Refused));
+    let settings = settings(&[&first, &refusing], &format!("{SEARCH}\noptions ndots:5"));
+
+    let error = look_up(&settings, "x.y").unwrap_err().to_string();
+    assert!(error.contains("is an alias"), "{error}");
+}
+
 #[test]
 fn a_failure_for_one_address_family_ends_the_search_unless_the_name_is_unknown() {
     let none = Reply::Code(ResponseCode::NoError);
