@@ -25,7 +25,7 @@ mod fallible_work {
 
 mod once_per_period {
     use crate::fixtures::{
-        ConnectSimulated, JOB_FAILED, MINUTE, Situation, failing_job, is_outage,
+        ConnectSimulated, JOB_FAILED, MINUTE, Situation, failing_job, is_outage, work_for,
     };
 
     example!("tutorial", "nightly");
@@ -54,6 +54,24 @@ mod once_per_period {
 
         tokio::time::sleep(2 * MINUTE).await;
         assert_eq!(nightly(&second, write_report).await.unwrap(), Outcome::Ran);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_job_survives_an_outage_of_19_seconds() {
+        for start in (1..60).step_by(4).map(Duration::from_secs) {
+            let (redlock, nodes) = redlock_sim::simulated(1);
+            let outage = async {
+                tokio::time::sleep(start).await;
+                nodes.freeze(0);
+                tokio::time::sleep(Duration::from_secs(19)).await;
+                nodes.thaw(0);
+            };
+
+            let job = nightly(&redlock, work_for(2 * MINUTE, Ok(())));
+            let (outcome, ()) = tokio::join!(job, outage);
+
+            assert_eq!(outcome.unwrap(), Outcome::Ran, "{start:?}");
+        }
     }
 
     // The reader appends these tests to the program, so they cannot run as a doctest.
