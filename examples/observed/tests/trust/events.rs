@@ -91,7 +91,10 @@ fn a_suspected_duplicate_is_reported() {
 #[test]
 fn a_node_without_a_run_id_is_reported() {
     let observed = Observed::run(async {
-        let (redlock, nodes) = simulated(1).await;
+        // Only a client without the restart guard accepts a server that lacks `INFO`.
+        let (_, nodes) = simulated(1).await;
+        let builder = nodes.builder().restart_guard(secs(0));
+        let redlock = builder.connect().await.unwrap();
 
         nodes.with(0, |server, _| {
             server.fail_always("INFO", "ERR unknown command 'INFO'")
