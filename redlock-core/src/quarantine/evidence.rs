@@ -92,7 +92,7 @@ impl Quarantine {
 
         let mut promotion = self.read_promotion(greeting, history, is_first, now);
         if has_replaced {
-            promotion.get_or_insert(Incident::seen(start)).date = Date::at(now);
+            promotion = Some(Incident::seen(Date::at(now)));
         }
         if let Some(mut promotion) = promotion {
             if greeting.masters.is_some() {

@@ -88,7 +88,12 @@ impl Nodes {
         if matches!(reply, Reply::Error(_)) {
             return;
         }
-        let Some(info) = Info::parse(reply) else {
+        let info = if tag == Tag::Policy {
+            Info::parse(reply)
+        } else {
+            Info::parse_count(reply)
+        };
+        let Some(info) = info else {
             return self.on_wrong_reply(cx, from, "INFO", reply);
         };
         let Some(node) = self.nodes.get_mut(from.node.index()) else {
