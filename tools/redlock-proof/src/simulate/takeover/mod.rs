@@ -80,7 +80,10 @@ pub(super) fn run(
     keep_timeline: bool,
 ) -> Outcome {
     let mut world = World::new(dice.seed());
-    let loss = Loss::draw(topology, &mut dice);
+    let mut loss = Loss::draw(topology, &mut dice);
+    if breakage == Some(Breakage::HiddenLoads) {
+        loss = Loss::Snapshot;
+    }
     let mut site = if loss == Loss::MovedEndpoint {
         Site::behind_endpoints(1, &mut dice, &mut world)
     } else {
@@ -226,8 +229,8 @@ impl Run<'_> {
         let request = AcquireRequest::all(NAMES.into_iter().take(self.names), entropy);
         let request = self.add_options(request, self.is_shared);
         let mut request = self.add_lease(request, self.at_least);
-        if self.breakage == Some(Breakage::TrustedAtLeast) {
-            request = request.no_renewal();
+        if self.breakage == Some(Breakage::TrustedAtLeast) && !self.is_shared {
+            request = request.no_renewal().at_least(LONG_AT_LEAST);
         }
 
         let at_least = request.named_at_least();
@@ -362,6 +365,10 @@ impl Run<'_> {
     }
 
     fn observe(&mut self) {
+        // The steps since a critical violation were not observed, so further ones would be false.
+        if !self.oracle.violations.may_continue() {
+            return;
+        }
         self.enforce_partition();
 
         for (client, event) in self.oracle.observe(&mut self.world, &mut self.timeline) {

@@ -219,7 +219,7 @@ impl Run<'_> {
             self.pass(self.lease);
         }
 
-        if self.rival_grants == 0 {
+        if self.rival_grants == 0 && self.oracle.violations.may_continue() {
             self.oracle
                 .violations
                 .add(Rule::Liveness, "no rival got the lock");
