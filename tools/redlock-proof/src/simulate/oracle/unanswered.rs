@@ -6,20 +6,27 @@
 
 use super::stored::Mark;
 use crate::simulate::sent::{commands, extensions};
-use redlock_core::ConnectionId;
 use redlock_core::internals::decode::Decoder;
 use redlock_core::internals::frame::Protocol;
 use redlock_core::internals::push::Push;
 use redlock_core::internals::reply::Reply;
+use redlock_core::{ConnectionId, Instant};
 use redlock_sim::{Arrival, Delivery};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+/// An extension as it was sent.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::simulate) struct Extension {
+    pub(in crate::simulate) ttl: Duration,
+    pub(in crate::simulate) sent_at: Instant,
+}
+
 #[derive(Debug)]
 struct Pipeline {
     decoder: Decoder,
-    /// For each unanswered command, the locks that it extends and their TTLs.
-    commands: VecDeque<Vec<(Mark, Duration)>>,
+    /// For each unanswered command, the locks that it extends.
+    commands: VecDeque<Vec<(Mark, Extension)>>,
 }
 
 /// The commands in flight of one client.
@@ -29,7 +36,7 @@ pub(super) struct Unanswered {
 }
 
 impl Unanswered {
-    pub(super) fn on_sent(&mut self, connection: ConnectionId, payload: &[u8]) {
+    pub(super) fn on_sent(&mut self, connection: ConnectionId, payload: &[u8], sent_at: Instant) {
         let pipeline = self.connections.entry(connection).or_insert_with(|| {
             let mut decoder = Decoder::new();
             decoder.set_protocol(Protocol::Negotiating);
@@ -40,8 +47,8 @@ impl Unanswered {
         });
 
         for command in commands(payload) {
-            let marked =
-                extensions(&command).filter_map(|(value, ttl)| Some((Mark::of(value)?, ttl)));
+            let marked = extensions(&command)
+                .filter_map(|(value, ttl)| Some((Mark::of(value)?, Extension { ttl, sent_at })));
             pipeline.commands.push_back(marked.collect());
         }
     }
@@ -63,7 +70,7 @@ impl Unanswered {
     }
 
     /// Forgets the connections that are not `open`, and returns their unanswered extensions.
-    pub(super) fn take_ended(&mut self, open: &[(ConnectionId, usize)]) -> Vec<(Mark, Duration)> {
+    pub(super) fn take_ended(&mut self, open: &[(ConnectionId, usize)]) -> Vec<(Mark, Extension)> {
         let mut extensions = Vec::new();
         self.connections.retain(|id, pipeline| {
             let is_open = open.iter().any(|(other, _)| other == id);

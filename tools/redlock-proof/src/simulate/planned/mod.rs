@@ -77,7 +77,9 @@ pub(super) fn run(
     keep_timeline: bool,
 ) -> Outcome {
     let mut world = World::new(dice.seed());
-    let site = Site::build(Topology::Sentinel, 1, &mut dice, &mut world);
+    let mut site = Site::build(Topology::Sentinel, 1, &mut dice, &mut world);
+    // Each client lists its own Sentinels, and has the default guard.
+    site.has_guard = true;
 
     // The old primary still moves a guard's deadline, which the new one lacks for a while. The
     // rules of this module excuse nothing.
