@@ -1,5 +1,5 @@
-//! Compares implementations in `latency`, `throughput`, `contention` and `handover`. They take
-//! turns, and each run has a new process.
+//! Compares implementations in `latency`, `throughput`, `few-tasks`, `contention` and `handover`.
+//! They take turns, and each run has a new process.
 
 mod child;
 
@@ -8,7 +8,7 @@ use crate::label;
 use crate::measure::Figures;
 use crate::network::Network;
 use crate::options::Options;
-use crate::options::Workload::{self, Contention, Handover, Latency, Throughput};
+use crate::options::Workload::{self, Contention, FewTasks, Handover, Latency, Throughput};
 use crate::partner::Partner;
 use crate::report::Table;
 use crate::servers::{Servers, Setup};
@@ -17,13 +17,13 @@ use indicatif::ProgressBar;
 use std::error::Error;
 use std::time::Duration;
 
-const ALL: &[Workload] = &[Latency, Throughput, Contention, Handover];
-const UNCONTENDED: &[Workload] = &[Latency, Throughput];
+const ALL: &[Workload] = &[Latency, Throughput, FewTasks, Contention, Handover];
+const UNCONTENDED: &[Workload] = &[Latency, Throughput, FewTasks];
 
 /// Each implementation's name and workloads.
 const CONTESTANTS: &[(&str, &[Workload])] = &[
     (label::FLOOR_QUORUM, &[Latency, Throughput, Contention]),
-    (label::FLOOR_ALL, UNCONTENDED),
+    (label::FLOOR_ALL, &[Latency, Throughput]),
     (label::FLOOR_BATCHED, &[Throughput]),
     (label::BLOCKING, ALL),
     (label::TOKIO_CURRENT, ALL),
@@ -134,7 +134,7 @@ fn run_once(
 
     // Server costs are totals over all nodes.
     let (done, unit) = match workload {
-        Latency | Throughput => (figures.get("cycles"), "cycle"),
+        Latency | Throughput | FewTasks => (figures.get("cycles"), "cycle"),
         Contention => (figures.get("grants"), "grant"),
         _ => (None, ""),
     };

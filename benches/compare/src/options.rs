@@ -10,6 +10,8 @@ pub(crate) enum Workload {
     Latency,
     /// 200 tasks, each with its own resource.
     Throughput,
+    /// Like `throughput`, with 8 tasks.
+    FewTasks,
     /// Like `throughput` on one server, for each lock type. Also counts its round trips.
     LockTypes,
     /// 50 tasks of one client share one resource and hold it for 1 ms.
@@ -40,8 +42,8 @@ impl fmt::Display for Workload {
 pub(crate) struct Options {
     /// Workloads to run (default: all).
     pub(crate) workloads: Vec<Workload>,
-    /// Runs `latency` and `throughput` on one server as well as on five, and `latency` also on one
-    /// that is 0.25 ms away.
+    /// Runs `latency`, `throughput` and `few-tasks` on one server as well as on five. Also runs
+    /// `latency` on one that is 0.25 ms away, and the others on one that can evict keys.
     #[arg(long)]
     pub(crate) one_server: bool,
     /// Number of runs per row. `fairness` and `scale` always run once, and `overload` repeats only

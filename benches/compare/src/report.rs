@@ -28,7 +28,7 @@ fn columns(workload: Workload) -> &'static [&'static str] {
             "commands/cycle",
             "failed",
         ],
-        Workload::Throughput => &[
+        Workload::Throughput | Workload::FewTasks => &[
             "cycles/s",
             "client CPU µs/cycle",
             "server CPU µs/cycle",
@@ -99,6 +99,7 @@ impl Ratio {
         let (figure, reference) = match workload {
             Workload::Latency => ("cycle p50 µs", label::FLOOR_QUORUM),
             Workload::Throughput => ("cycles/s", label::FLOOR_ALL),
+            Workload::FewTasks => ("cycles/s", label::RSLOCK_MULTI),
             Workload::LockTypes => ("cycles/s", lock_types::PLAIN),
             Workload::Contention => ("grants/s", label::FLOOR_QUORUM),
             Workload::Handover | Workload::Fairness | Workload::Scale | Workload::Overload => {

@@ -12,9 +12,12 @@ use std::error::Error;
 fn setups(workload: Workload, one_server: bool) -> &'static [Setup] {
     match workload {
         Workload::Latency if one_server => &[Setup::Five, Setup::One, Setup::OneDistant],
-        Workload::Throughput if one_server => &[Setup::Five, Setup::One],
+        Workload::Throughput | Workload::FewTasks if one_server => {
+            &[Setup::Five, Setup::One, Setup::OneEvicting]
+        }
         Workload::Latency
         | Workload::Throughput
+        | Workload::FewTasks
         | Workload::Contention
         | Workload::Handover
         | Workload::Fairness
@@ -76,10 +79,16 @@ fn measure(
     bar: &ProgressBar,
 ) -> Result<Vec<String>, Box<dyn Error>> {
     let mut servers = Servers::start(table.setup.count())?;
+    if table.setup == Setup::OneEvicting {
+        servers.allow_evictions()?;
+    }
+
     match table.workload {
-        Workload::Latency | Workload::Throughput | Workload::Contention | Workload::Handover => {
-            contestant::compare(&servers, options, table, bar)
-        }
+        Workload::Latency
+        | Workload::Throughput
+        | Workload::FewTasks
+        | Workload::Contention
+        | Workload::Handover => contestant::compare(&servers, options, table, bar),
         Workload::LockTypes => {
             lock_types::compare(&servers, options.seconds, options.repeats, table, bar)?;
             Ok(Vec::new())

@@ -17,6 +17,8 @@ pub(crate) enum Setup {
     One,
     /// One server behind the latency proxy.
     OneDistant,
+    /// One server with a memory limit and `volatile-lru`, as managed services have.
+    OneEvicting,
     /// One server that is paused repeatedly.
     OneStalling,
     Three,
@@ -30,7 +32,7 @@ impl Setup {
 
     pub(crate) fn count(self) -> usize {
         match self {
-            Self::One | Self::OneDistant | Self::OneStalling => 1,
+            Self::One | Self::OneDistant | Self::OneEvicting | Self::OneStalling => 1,
             Self::Three | Self::ThreeWithOneStalling => 3,
             Self::Five => 5,
         }
@@ -44,6 +46,7 @@ impl Setup {
         match self {
             Self::One => "one server",
             Self::OneDistant => "one server, 0.25 ms away",
+            Self::OneEvicting => "one server, `volatile-lru`",
             Self::OneStalling => "one server, stalling",
             Self::Three => "three servers",
             Self::ThreeWithOneStalling => "three servers, one stalling",
@@ -90,6 +93,17 @@ impl Servers {
 
     pub(crate) fn all(&self, command: &str) -> io::Result<Vec<String>> {
         self.0.iter().map(|server| server.query(command)).collect()
+    }
+
+    /// Sets an eviction policy, and a memory limit that no workload reaches.
+    pub(crate) fn allow_evictions(&self) -> io::Result<()> {
+        for setting in ["maxmemory 1gb", "maxmemory-policy volatile-lru"] {
+            let replies = self.all(&format!("CONFIG SET {setting}"))?;
+            if let Some(reply) = replies.iter().find(|reply| !reply.starts_with("+OK")) {
+                return Err(io::Error::other(format!("cannot set {setting}: {reply}")));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the number of lock keys on all nodes, after waiting up to `timeout` for pending

@@ -14,6 +14,11 @@ pub(crate) struct Plan {
     pub(crate) cycles: u64,
 }
 
+/// The number of tasks in `throughput`.
+pub(crate) const MANY_TASKS: usize = 200;
+/// The number of tasks in `few-tasks`.
+pub(crate) const FEW_TASKS: usize = 8;
+
 const PARAMS: Params = Params {
     ttl: Duration::from_secs(10),
     wait: Duration::from_secs(10),
@@ -118,18 +123,19 @@ impl Cycle {
     }
 }
 
-/// `throughput`: 200 tasks, each with its own resource.
+/// `throughput` and `few-tasks`: `task_count` tasks, each with its own resource.
 pub(crate) async fn throughput<L: Locker>(
     locker: L,
     tasks: impl Tasks,
     plan: Plan,
     cycle: Cycle,
+    task_count: usize,
 ) -> Figures {
     let cpu = Cpu::start();
     let start = Instant::now();
     let until = plan.until();
     let failed = Arc::new(AtomicU64::new(0));
-    let workers: Vec<Boxed<u64>> = (0..200)
+    let workers: Vec<Boxed<u64>> = (0..task_count)
         .map(|task| {
             let locker = locker.clone();
             let failed = failed.clone();

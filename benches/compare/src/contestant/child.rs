@@ -5,7 +5,7 @@ use crate::locker::{self, AsyncStd, Locker, Tasks, Threads, Tokio};
 use crate::measure::Figures;
 use crate::options::Workload;
 use crate::partner::{Partner, send_figures, wait_for_start};
-use crate::workloads::{self, Cycle, Plan};
+use crate::workloads::{self, Cycle, FEW_TASKS, MANY_TASKS, Plan};
 use crate::{label, peers, threaded};
 use clap::ValueEnum as _;
 use std::error::Error;
@@ -170,7 +170,11 @@ async fn measure<L: Locker>(
                 _ => Cycle::Release,
             };
             wait_for_start()?;
-            Ok(workloads::throughput(locker, tasks, plan, cycle).await)
+            Ok(workloads::throughput(locker, tasks, plan, cycle, MANY_TASKS).await)
+        }
+        Workload::FewTasks => {
+            wait_for_start()?;
+            Ok(workloads::throughput(locker, tasks, plan, Cycle::Release, FEW_TASKS).await)
         }
         Workload::Contention => {
             wait_for_start()?;
