@@ -148,6 +148,23 @@ fn r25_sleeping_waiter_reports_its_cause_unless_the_server_is_only_new() {
 }
 
 #[test]
+fn r25_try_waits_for_a_new_server_that_replaces_one_with_errors() {
+    let mut world = world_with_servers(1, 3, Dialect::Valkey9);
+    world.with_server(0, |server, now| server.restart(Memory::Lose, now));
+    let client = connect(&mut world, "a b c");
+    world.with_server(1, |server, _| {
+        for command in ["SET", "EVAL", "EVALSHA"] {
+            server.fail_always(command, "ERR planted");
+        }
+    });
+
+    assert_eq!(
+        timed(&mut world, client, AcquireRequest::try_once),
+        (true, 10)
+    );
+}
+
+#[test]
 fn r25_explicit_guard_postpones_no_try() {
     let mut world = reloaded();
     let config = Config::builder().node("a").restart_guard(ms(10_000));

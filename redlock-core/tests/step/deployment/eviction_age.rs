@@ -161,6 +161,28 @@ fn r37_user_that_cannot_date_an_eviction_waits_and_learns_the_rules() {
 }
 
 #[test]
+fn r37_eviction_stays_undated_if_its_key_cannot_be_written() {
+    let mut net = evicting(Deployment::one_server());
+    evict(&mut net);
+    net.server(0, |server, _| server.fail_next("SET", "NOPERM denied"));
+
+    let client = net.connect("s0");
+    let error = net.lock_job(client, NAME).unwrap_err();
+    assert_contains!(error, "each new client counts again");
+}
+
+#[test]
+fn r37_unchanged_count_does_not_read_the_key_again() {
+    let mut net = evicting(Deployment::one_server());
+    evict(&mut net);
+    net.connect("s0");
+
+    let before = net.keyed(0);
+    net.run(60_000);
+    assert_eq!(net.keyed(0), before);
+}
+
+#[test]
 fn r37_shorter_lock_waits_as_long_as_after_a_restart() {
     for (guard, period) in [(None, 10_000), (Some(30_000), 30_000)] {
         let mut net = evicting(Deployment::one_server());
