@@ -37,7 +37,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 mod tests {
     use super::*;
     use redlock_sim::{Topology, simulated};
-    use tokio::time::sleep;
+    use tokio::time::{Instant, sleep};
 
     const MINUTE: Duration = Duration::from_secs(60);
 
@@ -79,13 +79,16 @@ mod tests {
         let (redlock, nodes): (Redlock, _) = simulated(1);
         let _guard = redlock.acquire("billing").await.unwrap();
         nodes.evict(0);
+        let evicted_at = Instant::now();
 
-        let other: Redlock = nodes.client();
-        let refused = other.try_acquire("billing").await;
+        sleep(Duration::from_millis(100)).await;
+        let refused = redlock.try_acquire("report").await;
         assert!(refused.is_err_and(|error| error.is_no_quorum()));
 
-        sleep(Duration::from_secs(12)).await;
+        // A new client cannot tell how old the eviction is, so even its try waits.
+        let other: Redlock = nodes.client();
         assert!(other.try_acquire("billing").await.is_ok());
+        assert!(evicted_at.elapsed() >= Duration::from_secs(10));
     }
 
     /// Two processes try to bill 20 s apart, which outlasts the restart guard. The primary crashes just after the first has
