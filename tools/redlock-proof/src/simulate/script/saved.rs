@@ -352,6 +352,30 @@ fn the_remaining_key_of_a_lost_lock_with_at_least_may_block_a_waiter() {
     assert!(timeline.contains("held by another owner"), "{timeline}");
 }
 
+/// Job 0 lacks node 2. Each try gets that node and passes it to job 1, which takes that for a split
+/// vote and doubles its delay. The last try comes just before the lock expires.
+#[test]
+fn a_waiter_may_miss_the_end_of_at_least_after_split_votes() {
+    let mut script = script(&[[1, 1, 5], [5, 5, 1], [1, 1, 1]]);
+    script.jobs = vec![job(0, at(0), 0), job(1, at(0), 0)];
+    script.jobs[0].at_least = millis(5_000);
+    for start in [600, 1_200, 1_800, 2_400, 3_000, 3_600, 4_950] {
+        script.jobs.push(JobSpec {
+            wait: Duration::ZERO,
+            stop: Some(at(start + 20)),
+            ..job(2, at(start), 0)
+        });
+    }
+
+    // The lock expires at 6 s, and the node timeout is 500 ms.
+    let timeline = timeline(&script);
+    let grant = timeline
+        .lines()
+        .find(|it| it.contains("client 1: Acquired"));
+    let seconds = grant.and_then(|it| it.split_once('s')?.0.parse::<f64>().ok());
+    assert!(seconds > Some(6.4), "{timeline}");
+}
+
 /// Job 2 is a reader that has queued behind the writer, job 1, which then gives up.
 #[test]
 fn a_queued_reader_joins_other_readers_beside_two_faulty_nodes() {

@@ -83,6 +83,13 @@ impl Timing {
         (self.round_trip + RESOLUTION) * 16
     }
 
+    /// How long a waiter keeps a minority's reservations, after this many split votes in its wait.
+    pub(super) fn split_delay(self, splits: usize) -> Duration {
+        let factor = 2_u32.saturating_pow(u32::try_from(splits).unwrap_or(u32::MAX));
+        let first = (self.round_trip * 2).max(RESOLUTION);
+        first.saturating_mul(factor).min(self.node_timeout)
+    }
+
     /// Finding a free lock without a notification.
     pub(super) fn refresh(self) -> Duration {
         self.entry_lifetime / 4 + self.max_retry_delay

@@ -24,6 +24,8 @@ use std::time::Duration;
 pub(super) struct Watch {
     /// Since when the lock has had room for a waiter, without any grant.
     free_since: Instant,
+    /// When the latest lock that was released within its `at_least` period expires.
+    kept_until: Option<Instant>,
     traffic: progress::Traffic,
     streak: Option<progress::Streak>,
     openings: Vec<order::Opening>,
