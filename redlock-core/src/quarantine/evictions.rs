@@ -1,6 +1,7 @@
 //! Follows a server's eviction policy and its count of evicted keys (R37).
 
 use super::date::Date;
+use super::evidence::History;
 use super::{Cause, Incident, Quarantine};
 use crate::address::Address;
 use crate::node::handshake::Greeting;
@@ -30,14 +31,14 @@ impl Evictions {
     }
 
     /// Learns from the `stats` section. Returns whether keys may have been evicted since the last one.
-    fn on_count(&mut self, info: &Info) -> bool {
+    fn on_count(&mut self, info: &Info, is_same_process: bool) -> bool {
         let count = info.evicted_keys;
         let before = self.count;
         self.count = count.or(before);
 
         // Any change may hide an eviction, because the count can be reset. A rise proves one, even if
-        // the policy has changed since.
-        let has_risen = before.is_some() && count > before;
+        // the policy has changed since, but only if one process has reported both counts.
+        let has_risen = is_same_process && before.is_some() && count > before;
         has_risen || (self.is_possible && count != before.or(Some(0)))
     }
 
@@ -61,7 +62,13 @@ impl Evictions {
 
 impl Quarantine {
     /// Learns the policy and the count from a handshake.
-    pub(super) fn read_evictions(&mut self, address: &Address, greeting: &Greeting, now: Instant) {
+    pub(super) fn read_evictions(
+        &mut self,
+        address: &Address,
+        greeting: &Greeting,
+        history: &History,
+        now: Instant,
+    ) {
         let counting = greeting
             .info
             .as_ref()
@@ -74,7 +81,7 @@ impl Quarantine {
 
         let is_first = self.evictions.count.is_none();
         self.evictions.on_policy(info, now);
-        if self.evictions.on_count(info) {
+        if self.evictions.on_count(info, !history.has_new_run_id) {
             // A count that has returned to zero needs no key, and is not undated for lack of one.
             let was_reset = info.evicted_keys == Some(0);
             let age = greeting
@@ -86,7 +93,7 @@ impl Quarantine {
 
     /// Learns from the `stats` section of `INFO`. Returns whether that has shown an eviction.
     pub(crate) fn on_eviction_count(&mut self, info: &Info, now: Instant) -> bool {
-        let has_evicted = self.evictions.on_count(info);
+        let has_evicted = self.evictions.on_count(info, true);
         if has_evicted {
             self.record(Cause::Eviction, Incident::seen(Date::at(now)));
         }

@@ -51,7 +51,7 @@ impl Quarantine {
     ) -> bool {
         let setting = Setting::of(config, address);
         let is_first = self.setting.replace(setting).is_none();
-        self.read_evictions(address, greeting, now);
+        self.read_evictions(address, greeting, history, now);
         if matches!(setting, Setting::Off) {
             return false;
         }

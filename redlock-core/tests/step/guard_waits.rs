@@ -5,7 +5,7 @@ use crate::harness::{
 };
 use redlock_core::error::{NodeFault, NodeOutcome};
 use redlock_core::{AcquireRequest, Address, Config, Event, Instant, NodeId};
-use redlock_sim::{Dialect, Memory, World};
+use redlock_sim::{Condition, Dialect, Memory, World};
 use std::time::Duration;
 
 type Options = fn(AcquireRequest) -> AcquireRequest;
@@ -162,6 +162,57 @@ fn r25_try_waits_for_a_new_server_that_replaces_one_with_errors() {
         timed(&mut world, client, AcquireRequest::try_once),
         (true, 10)
     );
+}
+
+/// A longer wait would outlast the other host's key, and run its job again.
+#[test]
+fn r25_guard_that_no_quorum_needed_does_not_lengthen_a_wait() {
+    let faults: [fn(&mut World); 2] = [
+        |world| {
+            world.with_server(1, |server, _| server.stop());
+        },
+        // These two stay connected, so only a failed attempt shows that they cannot vote.
+        |world| {
+            for server in 0..2 {
+                world.with_server(server, |it, _| {
+                    it.set_condition(Some(Condition::Noreplicas))
+                });
+            }
+        },
+    ];
+    for fail in faults {
+        let mut world = world_with_servers(1, 3, Dialect::Valkey9);
+        world.with_server(2, |server, now| server.restart(Memory::Lose, now));
+        let first = connect(&mut world, "a b c");
+        let second = connect(&mut world, "a b c");
+        let job: Options = |it| it.wait(ms(20_000)).at_least(ms(25_000));
+        let request = job(world.request("door"));
+        world.acquire(first, request);
+        let lock = granted(&mut world, first, 100);
+        world.release(first, lock);
+
+        // The second caller waits in the local queue.
+        for _ in 0..2 {
+            let request = job(world.request("door"));
+            world.acquire(second, request);
+        }
+        world.run_for(ms(15_000));
+        fail(&mut world);
+
+        world.run_for(ms(7_000));
+        let events = world.take_untimed_events(second);
+        let is_failure = |event: &&Event| matches!(event, Event::AcquireFailed { .. });
+        assert_eq!(events.iter().filter(is_failure).count(), 2, "{events:?}");
+    }
+}
+
+#[test]
+fn r25_guard_does_not_slow_down_a_limited_number_of_attempts() {
+    let mut world = reloaded();
+    let client = connect(&mut world, "a");
+
+    let options: Options = |it| it.ttl(ms(600_000)).attempts(3);
+    assert_eq!(timed(&mut world, client, options), (false, 0));
 }
 
 #[test]

@@ -19,6 +19,8 @@ use crate::wire::command;
 use crate::wire::handshake::{Info, Role};
 use crate::wire::reply::Reply;
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use bytes::Bytes;
 use core::mem::discriminant;
 
 impl Nodes {
@@ -32,16 +34,36 @@ impl Nodes {
         since: Instant,
         needs_more: bool,
     ) -> Option<Delay> {
-        let links = self.nodes.iter().map(|node| node.link_for(key));
-        let usable = links.filter(|link| link.reach() != Reach::Down);
-        let servers = usable.map(|link| &link.quarantine);
-        Delay::of(
-            servers,
-            terms,
-            since,
-            cx.quorum().needed().into(),
-            needs_more,
-        )
+        let delay_at = |time: Instant| {
+            let links = self.nodes.iter().map(|node| node.link_for(key));
+            let usable = links.filter(move |link| {
+                let was_ready = link.was_ready.as_ref().is_some_and(|it| it.end > time);
+                link.reach() != Reach::Down || was_ready
+            });
+            let servers = usable.map(|link| &link.quarantine);
+            let needed = cx.quorum().needed().into();
+            Delay::of(servers, terms, since, needed, needs_more)
+        };
+
+        // A node that has failed after the quarantines could vote during them. If they lengthened
+        // the wait anyway, it could outlast the key of another host's job, and repeat that job.
+        let delay = delay_at(cx.now)?;
+        delay_at(delay.end)
+    }
+
+    /// Returns the key of each of these resources with its [delay](Self::delay).
+    pub(in crate::client) fn delays(
+        &self,
+        cx: &Context,
+        resources: &[Bytes],
+        terms: LockTerms,
+        since: Instant,
+        needs_more: bool,
+    ) -> impl Iterator<Item = (Option<Delay>, Vec<u8>)> {
+        resources.iter().map(move |name| {
+            let key = [&cx.config.key_prefix()[..], name].concat();
+            (self.delay(cx, &key, terms, since, needs_more), key)
+        })
     }
 
     /// Returns whether any server had a quarantine at `since`.
@@ -58,9 +80,7 @@ impl Nodes {
         now: Instant,
     ) -> Option<RequestDelay> {
         let terms = LockTerms::of_request(request, &cx.config);
-        let keys = request.resources.iter();
-        let keys = keys.map(|name| [&cx.config.key_prefix()[..], name].concat());
-        let delays = keys.map(|key| (self.delay(cx, &key, terms, now, false), key));
+        let delays = self.delays(cx, &request.resources, terms, now, false);
         let (delay, key) = delays.min()?;
         let delay = delay?;
 

@@ -140,6 +140,22 @@ fn r37_eviction_counts_although_the_policy_has_changed_since() {
 }
 
 #[test]
+fn r37_higher_count_of_another_server_is_no_eviction() {
+    let mut net = Deployment::group();
+    net.server(1, |server, now| {
+        server.set_evicting(true);
+        server.put(b"cached", b"value", Some(ms(60_000)), now);
+        assert!(server.evict(now) > 0);
+        server.set_evicting(false);
+    });
+    let client = net.connect(GROUP);
+
+    guard::crash_group_primary(&mut net);
+    net.start(client, NAME, |it| it.at_least(ms(600_000)).wait(ms(25_000)));
+    granted(&mut net.world, client, 25_000);
+}
+
+#[test]
 fn r37_user_that_cannot_date_an_eviction_waits_and_learns_the_rules() {
     let mut net = evicting(Deployment::one_server());
     evict(&mut net);
