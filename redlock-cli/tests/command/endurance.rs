@@ -3,13 +3,13 @@
 //!
 //! The servers keep their default timing, so these tests take several minutes. They mostly wait.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use redlock_blocking::config::Drift;
-use redlock_test::{RealCluster, RealServer, Reply, programs};
+use redlock_test::{Program, RealCluster, RealServer, Reply, installed, programs};
 
 use crate::support::{Outcome, Running, outcome, redlock};
 
@@ -21,6 +21,26 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 fn program() -> &'static Path {
     programs().last().unwrap()
+}
+
+/// Returns the last server whose replicas cannot hang after `CLUSTER FAILOVER`, if there is one.
+/// `docs/compatibility.md` describes that fault.
+fn cluster_program() -> PathBuf {
+    let can_hang = |program: &Program| {
+        let first_fixed_patch = match program.version {
+            (7, 2) => 17,
+            (8, 0) => 14,
+            (8, 1) => 13,
+            (9, 0) => 9,
+            (9, 1) => 5,
+            (9, 2) => 1,
+            _ => 0,
+        };
+        program.product == "Valkey" && program.patch < first_fixed_patch
+    };
+
+    let unaffected = installed().into_iter().rfind(|it| !can_hang(it));
+    unaffected.map_or_else(|| program().into(), |it| it.path)
 }
 
 /// Polls slowly, which leaves the CPU to the servers.
@@ -267,9 +287,10 @@ fn a_job_outlives_twelve_cluster_failovers() {
     let defaults = "--cluster-node-timeout 15000 --repl-diskless-sync-delay 5";
     let options = format!("{defaults} --cluster-migration-barrier {REPLICAS}");
     let options: Vec<&str> = options.split(' ').collect();
+    let program = cluster_program();
     let members =
-        (0..SHARDS * (REPLICAS + 1)).map(|_| RealCluster::start_member(program(), &options));
-    let cluster = RealCluster::join(program(), members.collect(), SHARDS);
+        (0..SHARDS * (REPLICAS + 1)).map(|_| RealCluster::start_member(&program, &options));
+    let cluster = RealCluster::join(&program, members.collect(), SHARDS);
 
     let shard: Vec<_> = cluster
         .servers
