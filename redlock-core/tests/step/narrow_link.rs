@@ -159,8 +159,9 @@ fn setting(name: &str, default: usize) -> usize {
 
 #[test]
 fn r29_random_bursts_are_granted_and_cost_no_held_lock() {
-    let first = setting("REDLOCK_SIM_SEED", 0);
-    for seed in (first..).take(setting("REDLOCK_SIM_RUNS", KINDS.len())) {
+    let seeds = redlock_test::soak(0..2, 2..KINDS.len());
+    let first = setting("REDLOCK_SIM_SEED", seeds.start);
+    for seed in (first..).take(setting("REDLOCK_SIM_RUNS", seeds.len())) {
         let case = Case::draw(seed);
         eprintln!("REDLOCK_SIM_SEED={seed}: {case:?}");
         case.check();
