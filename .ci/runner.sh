@@ -1,20 +1,37 @@
 # shellcheck shell=bash
 # Selects, runs and reports the steps that .ci/run defines. The step `a-b` is the function `step_a_b`.
 
-declare -a default_steps quick_steps background_steps release_steps optional_steps
+declare -a default_steps quick_steps background_steps release_steps optional_steps remembered_steps unread_files
 step_limit=30m
 # The exit code of a step that cannot run on this machine.
 skipped=77
+# Holds the digest of the inputs with which each remembered step has last passed.
+passed=target/passed
 
 usage() {
   fold -s -w 100 <<END
 Usage: .ci/run [quick | release | STEP...]
 
 Without arguments, runs: ${default_steps[*]} ${background_steps[*]}
+It skips those of these that have passed in this clone with the same inputs: ${remembered_steps[*]}
 quick, the check before a commit, runs: ${quick_steps[*]}
 release, the further checks before a release, runs: ${release_steps[*]}
 Run only when named: ${optional_steps[*]}
 END
+}
+
+# Prints a digest of the compiler, its settings, and the files that the remembered steps can read, including new ones.
+digest_inputs() {
+  {
+    rustc --version --verbose
+    env | grep -E '^(CARGO_|RUST|LOOM_|PROPTEST_|REDLOCK_)' | sort
+    # A deleted file stays listed until the deletion is staged.
+    git ls-files -z --cached --others --exclude-standard -- . "${unread_files[@]/#/:!}" | xargs -0 sha256sum 2>&1 || true
+  } | sha256sum
+}
+
+is_remembered() {
+  [[ ${inputs-} && " ${remembered_steps[*]} " == *" $1 "* ]]
 }
 
 # Runs each step in its own process, so that `set -e` ends only that step, and appends its result to $results.
@@ -22,16 +39,29 @@ run_steps() {
   local name start result
   for name; do
     printf '\n==> %s\n' "$name"
+    if is_remembered "$name" && [[ $(cat "$passed/$name" 2>/dev/null) == "$inputs" ]]; then
+      printf '%-16s %5ss  %s\n' "$name" 0 'ok (passed before with the same inputs)' | tee -a "$results"
+      continue
+    fi
+
     start=$SECONDS result=ok
     timeout --foreground "$step_limit" bash .ci/run --step "$name" &> >(tee "$logs/$name") || result="FAILED (exit $?)"
     [[ $result == "FAILED (exit $skipped)" ]] && result=skipped
     printf '%-16s %5ss  %s\n' "$name" "$((SECONDS - start))" "$result" | tee -a "$results"
+
+    # If a file has changed during the run, it is unknown which version has passed.
+    if [[ $result == ok ]] && is_remembered "$name" && [[ $(digest_inputs) == "$inputs" ]]; then
+      mkdir -p "$passed"
+      echo "$inputs" >"$passed/$name"
+    fi
   done
 }
 
 # The background steps only compute. At idle priority they use the time in which other steps wait for servers or
 # downloads, without disturbing timing tests.
 run_default() {
+  inputs=$(digest_inputs)
+
   # Job control gives the background steps a process group that can be stopped as a whole.
   set -m
   (
