@@ -46,6 +46,7 @@ fn a_long_lock_is_refused_with_the_remedies_and_a_default_one_is_postponed() {
             }
 
             ended.assert_code(69);
+            ended.assert_stderr_contains("the restart guard has not ended");
             for remedy in ["shorter", "?durable=true", "?guard=off"] {
                 ended.assert_stderr_contains(remedy);
             }
