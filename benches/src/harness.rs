@@ -63,10 +63,16 @@ impl Harness {
                         .client
                         .handle_input(connection, hello.as_bytes(), harness.now);
                 }
-                Output::Transmit { connection, .. } => {
+                Output::Transmit {
+                    connection,
+                    payload,
+                } => {
+                    // The rest of the handshake is one `INFO` for each section, and a `PING`.
+                    let sections = String::from_utf8_lossy(&payload).matches("INFO").count();
                     let info =
                         format!("run_id:{:040x}\r\nrole:master\r\n", connection.node.index());
-                    let reply = format!("${}\r\n{info}\r\n+PONG\r\n", info.len());
+                    let reply = format!("${}\r\n{info}\r\n", info.len()).repeat(sections);
+                    let reply = reply + "+PONG\r\n";
                     harness
                         .client
                         .handle_input(connection, reply.as_bytes(), harness.now);
