@@ -79,19 +79,6 @@ pub(crate) fn parse_or_forever(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Formats a duration as one argument that [`parse`] reads back, exact to the millisecond.
-pub(crate) fn argument(duration: Duration) -> String {
-    const UNIT_MILLIS: [(&str, u128); 3] = [("h", 3_600_000), ("m", 60_000), ("s", 1_000)];
-
-    let millis = duration.as_millis();
-    for (name, unit) in UNIT_MILLIS {
-        if millis >= unit && millis.is_multiple_of(unit) {
-            return format!("{}{name}", millis / unit);
-        }
-    }
-    format!("{millis}ms")
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

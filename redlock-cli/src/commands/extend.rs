@@ -11,16 +11,13 @@ use crate::token::{Action, DetachedLock, TOKEN_HELP};
 
 /// Extend a lock taken with `redlock acquire`
 ///
-/// The lock then lasts for at least the --ttl of its acquire, counted from now.
+/// The lock then lasts for at least the TTL of its acquire, counted from now.
 /// Also restores the key on a minority of nodes that lack it. The token does not change.
 #[derive(Args, Clone, Debug)]
 #[command(after_long_help = TOKEN_HELP)]
 pub(crate) struct ExtendArgs {
     #[command(flatten)]
     pub(crate) node: NodeOptions,
-    /// Fail unless the lock was acquired with this TTL
-    #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
-    pub(crate) ttl: Option<Duration>,
     /// Ignore a node's vote until its server has been up for this long
     ///
     /// Pass the same value as to `redlock acquire`. Otherwise a server that restarts from a
@@ -34,18 +31,6 @@ pub(crate) struct ExtendArgs {
 
 pub(crate) fn run(args: &ExtendArgs) -> Result<Exit, Failure> {
     let lock = DetachedLock::open(&args.node, &args.token, "", args.restart_guard)?;
-
-    // Tokens and servers store whole milliseconds.
-    if args
-        .ttl
-        .is_some_and(|ttl| ttl.as_millis() != lock.ttl.as_millis())
-    {
-        let (name, ttl) = (&lock.name, durations::argument(lock.ttl));
-        let advice = "omit --ttl, and acquire with the TTL that you need";
-        return Err(
-            format!("lock {name} has a TTL of {ttl}, which cannot change; {advice}").into(),
-        );
-    }
 
     lock.client
         .extend_by_token(&args.token)

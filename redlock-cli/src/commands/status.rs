@@ -50,9 +50,9 @@ A lock that `redlock run --keep-on-success` has kept is held too. Its holder's
 name starts with `succeeded:`, and the JSON field `kept` is true.
 
 A free lock can be unavailable while a server may have lost locks. Such a server
-is named, with the time for which it refuses the default TTLs: 10s for `redlock
-run`, and 10m for `redlock acquire`. The JSON state is still `free`, and the
-field `acquire_delay_ms` has the time until a quorum grants a TTL of 10m.
+is named first, with the time for which it refuses the default TTLs: 10s for
+`redlock run`, and 10m for `redlock acquire`. The JSON state is still `free`,
+and the field `acquire_delay_ms` has the time until a quorum grants the latter.
 
 With --slots, the state is free if any slot is free.
 
@@ -176,7 +176,8 @@ fn show_lock(args: &StatusArgs, nodes: &Nodes, key: &Bytes) -> Result<Refresh, F
         let headline = headline(&args.resource, &lock_state, &found);
         let caveat = delay::caveat(&lock_state, &found);
         let summary = Layout::of_stdout().paragraph("", &(headline + &hint + &caveat));
-        format!("{summary}\n{}", status.text())
+        let guards = delay::guards(&status.nodes);
+        format!("{guards}{summary}\n{}", status.text())
     })?;
     Ok(Refresh {
         state: status.state,
@@ -529,26 +530,18 @@ impl Status {
     }
 }
 
-/// Lists why nodes could not be read or grant no lock, after an empty line. The reasons are too
-/// long for a table.
+/// Lists why nodes could not be read, after an empty line. The reasons are too long for a table.
 fn faults<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> String {
     let layout = Layout::of_stdout();
 
     let mut faults = Vec::new();
-    let mut guarded = BTreeSet::new();
     for node in nodes {
-        // With `--slots`, a node has the same fault or guard for every slot.
-        let address = &node.address;
-        let text = match (&node.error, node.acquire_guard) {
-            (Some(error), _) => format!("{address}: {error}"),
-            (None, Some(acquire_guard)) if !guarded.contains(address) => {
-                guarded.insert(address);
-                format!("{address} {}", delay::describe(node.guard, acquire_guard))
-            }
-            (None, Some(_) | None) => continue,
+        let Some(error) = &node.error else {
+            continue;
         };
 
-        let fault = layout.paragraph("", &escape(text));
+        // With `--slots`, a node has the same fault for every slot.
+        let fault = layout.paragraph("", &escape(format!("{}: {error}", node.address)));
         if !faults.contains(&fault) {
             faults.push(fault);
         }

@@ -6,6 +6,8 @@ use redlock_core::error::NodeFault;
 use redlock_core::internals::{Greeting, History, LockTerms, Quarantine};
 use redlock_core::{Address, Config, Instant};
 
+use crate::guard::{Reason, RunningGuard};
+
 /// What a handshake has shown about the locks that a server may have lost.
 #[derive(Clone, Debug)]
 pub(crate) struct GuardEvidence {
@@ -38,5 +40,19 @@ impl GuardEvidence {
         let mut guard = Quarantine::default();
         guard.on_handshake(&config, address, &self.greeting, &history, self.read_at);
         guard.fault(LockTerms::new(ttl, config.drift()), now)
+    }
+
+    /// Returns the guard behind a [`fault`](Self::fault), if it has an end.
+    pub(super) fn guard(&self, fault: &NodeFault) -> Option<RunningGuard> {
+        let mut guard = RunningGuard::of(fault)?;
+
+        // An inspection stores no date, so it finds an age of zero until a lock client has.
+        guard.has_started = match guard.reason {
+            Reason::Started | Reason::Restarted => true,
+            Reason::Takeover => self.greeting.primary_for != Some(Duration::ZERO),
+            Reason::Evicted => self.greeting.evicted_ago != Some(Duration::ZERO),
+            Reason::UndatedPromotion | Reason::UndatedEviction => false,
+        };
+        Some(guard)
     }
 }

@@ -6,7 +6,9 @@ use redlock_test::{RealServer, durable, requires};
 use serde_json::Value;
 
 use crate::check::{assert_verdict_on, check};
-use crate::guard::{assert_fits_80_columns, guard_in_status, on, start, status};
+use crate::guard::{
+    assert_fits_80_columns, assert_shows_no_countdown, guard_in_status, on, start, status,
+};
 use crate::support::{in_parallel, until};
 
 const EVICTION_KEY: &str = "redlock:evicted:redlock-promoted";
@@ -31,7 +33,7 @@ fn set_age_of_eviction(server: &RealServer, age: Duration) {
 
 #[requires(servers)]
 #[test]
-fn an_eviction_is_an_outage_and_never_a_busy_lock() {
+fn an_eviction_is_an_outage_unless_the_server_shows_a_holder() {
     let server = cache();
     let urls = [server.url()];
     let [url] = &urls;
@@ -42,18 +44,24 @@ fn an_eviction_is_an_outage_and_never_a_busy_lock() {
     evict(&server);
     server.ok(&["SET", "held", "rival", "EX", "600"]);
 
-    in_parallel(["-n evicted", "-qn evicted", "-n held"], |options| {
+    in_parallel(["-n evicted", "-qn evicted"], |options| {
         let refused = on(url, &format!("acquire {options}"));
         refused.assert_code(69);
         for words in [
-            "noeviction",
-            "?guard=off",
+            "once no holder is working, move the locks to a separate server",
+            "noeviction if the server is no cache",
             "keeps evicting",
-            "the first lock with a long TTL or --at-least",
+            "this one command with --wait 1",
+            "this one command with ?guard=off",
         ] {
             refused.assert_stderr_contains(words);
         }
+        // The first has no effect on this guard, and `acquire` lacks the second.
+        for flag in ["--restart-guard", "--at-least"] {
+            assert!(!refused.stderr.contains(flag), "{refused:?}");
+        }
     });
+    on(url, "acquire -n held").assert_code(75);
     assert_eq!(guard_in_status(url, "evicted")["reason"], "evicted");
     let (_, report) = check(&urls, "--sampling 0 --ttl 10m");
     assert_verdict_on(&report, 0, "eviction", "warning", "while it keeps evicting");
@@ -81,7 +89,7 @@ fn the_first_client_waits_out_an_eviction_and_dates_it_for_the_others() {
     let server = cache();
     let url = server.url();
     evict(&server);
-    on(&url, "status job").assert_stdout_contains("runs once a lock client has seen");
+    assert_shows_no_countdown(&url);
 
     let first = on(&url, "run -n job -- true");
     first.assert_code(0);
@@ -145,7 +153,7 @@ fn the_rules_that_date_an_eviction_are_named() {
     refused.assert_stderr_contains("has evicted keys at an unknown time");
     refused.assert_stderr_contains("~redlock:* (after any key prefix) to date evictions");
     assert_eq!(guard_in_status(url, "job")["reason"], "undated-eviction");
-    on(url, "status job").assert_stdout_contains("each new client counts that time again");
+    on(url, "status job").assert_stdout_contains("its guard starts again for each new client");
     let (_, report) = check(&urls, "--sampling 0");
     assert_verdict_on(&report, 0, "rights", "warning", "Grant ~redlock:*.");
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use redlock_sim::{Memory, TcpNode};
+use redlock_test::assert_contains;
 use serde_json::Value;
 
 use crate::check::{assert_verdict_on, check};
@@ -32,10 +33,14 @@ fn a_long_lock_is_refused_with_the_remedies_and_a_default_one_is_postponed() {
         let shown = on(&url, line);
         shown.assert_code(0);
         shown.assert_stdout_contains("is free; `redlock acquire` (TTL 10m) cannot get it");
-        shown.assert_stdout_contains("has restarted recently");
+        let first_line = shown.stdout.lines().next().unwrap();
+        assert_contains!(first_line, "has restarted recently");
     }
     let (_, report) = check(std::slice::from_ref(&url), "--sampling 0 --ttl 10m");
     assert_verdict_on(&report, 0, "restart-guard", "note", "restarted recently");
+    let checked = on(&url, "check --sampling 0 --ttl 10m").stdout;
+    assert_contains!(checked.lines().next().unwrap(), "has restarted recently");
+    assert!(!checked.contains("shorter"), "{checked}");
 
     in_parallel(
         ["acquire -n a", "acquire -qn b", "run -n c -- true"],
@@ -47,8 +52,11 @@ fn a_long_lock_is_refused_with_the_remedies_and_a_default_one_is_postponed() {
 
             ended.assert_code(69);
             ended.assert_stderr_contains("the restart guard has not ended");
-            for remedy in ["shorter", "?durable=true", "?guard=off"] {
+            for remedy in ["?durable=true", "?guard=off", "--restart-guard 0"] {
                 ended.assert_stderr_contains(remedy);
+            }
+            for harmful in ["shorter", "--at-least", "restart_guard"] {
+                assert!(!ended.stderr.contains(harmful), "{ended:?}");
             }
             if let Some((announcement, _)) = ended.stderr.split_once("redlock: cannot") {
                 assert_fits_80_columns(announcement);
@@ -105,4 +113,98 @@ fn a_host_waits_for_the_guard_unless_it_would_then_repeat_a_job() {
             ended.assert_stderr("");
         },
     );
+}
+
+#[test]
+fn a_refusal_names_a_wait_that_outlasts_the_guard_and_an_override_that_works() {
+    let fleet = Fleet::new();
+    let url = fleet.url(0);
+    restart(&fleet.nodes[0], "other", TIMEOUT, Memory::Keep);
+
+    // The guard lasts for 23 min 6 s.
+    let refused = on(&url, "acquire -qn --ttl 21m job");
+
+    refused.assert_code(69);
+    let (_, advice) = refused.stderr.split_once("  to outlast").unwrap();
+    assert_fits_80_columns(advice);
+    assert_contains!(advice, "--wait 24m");
+    assert_contains!(advice, "no earlier holder can still be working");
+    assert_contains!(advice, "this one command with --restart-guard 0");
+    on(&url, "acquire -qn --ttl 21m --restart-guard 0 job").assert_code(0);
+}
+
+/// The keys expire during the guard of 11 s, or 18 s with the longer TTL.
+#[test]
+fn a_try_is_busy_if_a_guarded_server_shows_a_holder() {
+    let fleet = Fleet::new();
+    let url = fleet.url(0);
+    for key in ["held", "pool:0"] {
+        restart(&fleet.nodes[0], key, Duration::from_secs(10), Memory::Keep);
+    }
+
+    let cases = [
+        ("held", 75),
+        ("--shared held", 75),
+        ("--ttl 16s held", 75),
+        ("--slots 1 pool", 75),
+        ("--slots 2 pool", 0),
+        ("free", 0),
+    ];
+    in_parallel(cases, |(options, code)| {
+        let ended = on(&url, &format!("run -n {options} -- true"));
+
+        ended.assert_code(code);
+        assert_eq!(ended.stderr.contains("web-1"), code == 75, "{ended:?}");
+    });
+}
+
+/// The client is connected before it knows that the guards rule out a quorum.
+#[test]
+fn a_try_is_busy_if_a_slow_node_shows_the_guard_and_the_holder() {
+    let fleet = Fleet::new();
+    let urls = [0, 1, 2].map(|node| fleet.url(node)).join(",");
+    for node in &fleet.nodes[1..3] {
+        restart(node, "held", Duration::from_secs(10), Memory::Keep);
+    }
+    fleet.nodes[2].set_delay(Duration::from_millis(100));
+
+    on(&urls, "run -n held -- true").assert_code(75);
+}
+
+/// The guard lasts for 44 s, which is too long for a plain try.
+#[test]
+fn keep_on_success_waits_for_the_guard() {
+    let fleet = Fleet::new();
+    let url = fleet.url(0);
+    restart(&fleet.nodes[0], "other", TIMEOUT, Memory::Keep);
+
+    let line = format!("run -qn --node {url} --ttl 40s --keep-on-success 1h kept -- echo ran");
+    let job = Running::start(redlock(&line));
+    on(&url, "run -qn --ttl 40s plain -- true").assert_code(69);
+    // This one ends with the guard of a shorter TTL, after 22 s.
+    on(&url, "run -qn --ttl 20s short -- true").assert_code(0);
+
+    let ended = job.finish();
+    ended.assert_code(0);
+    ended.assert_stdout("ran\n");
+}
+
+#[test]
+fn extend_and_release_outlast_a_restart_unless_they_have_a_timeout() {
+    const DOWNTIME: Duration = Duration::from_secs(12);
+
+    let fleet = Fleet::new();
+    let url = fleet.url(0);
+    let [extended, released] = ["a", "b"].map(|name| on(&url, &format!("acquire {name}")).stdout);
+    let start = |line: String| Running::start(redlock(&format!("{line} --node {url}")));
+
+    fleet.nodes[0].kill();
+    let patient = [format!("extend {extended}"), format!("release {released}")].map(start);
+    let limited = start(format!("extend --timeout {DOWNTIME:?} {extended}")).finish();
+    fleet.nodes[0].revive(Memory::Keep).unwrap();
+
+    limited.assert_code(69);
+    for command in patient {
+        command.finish().assert_code(0);
+    }
 }

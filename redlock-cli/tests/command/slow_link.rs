@@ -18,8 +18,8 @@ const SUBCOMMANDS: [(&str, &str); 8] = [
     ("status job", "--timeout"),
     ("status --slots 2 job", "--timeout"),
     ("list", "--timeout"),
-    ("extend TOKEN", "--timeout"),
-    ("release TOKEN", "--timeout"),
+    ("extend --timeout 2s TOKEN", "--timeout"),
+    ("release --timeout 2s TOKEN", "--timeout"),
     ("unlock --force --yes job", "--timeout"),
 ];
 
@@ -46,6 +46,7 @@ fn the_option_that_a_handshake_timeout_names_cures_it() {
         let text = failed.stdout + &failed.stderr;
         assert_contains!(text, &format!("increase {option}"));
 
+        let line = line.replace("--timeout 2s ", "");
         outcome(fleet.redlock(&format!("{line} {option} 20s"))).assert_code(0);
     });
 }
@@ -84,7 +85,7 @@ fn a_refused_connection_is_not_blamed_on_a_timeout() {
 }
 
 #[test]
-fn a_connection_that_goes_silent_names_the_node_timeout() {
+fn a_connection_that_goes_silent_names_the_option_that_helps() {
     let fleet = one_node();
     let mut holder = fleet.run(&format!("{} job -c", short_ttl()));
     holder.arg("echo up; cat").stdin(Stdio::piped());
@@ -95,9 +96,12 @@ fn a_connection_that_goes_silent_names_the_node_timeout() {
 
     fleet.nodes[0].freeze();
 
-    for (running, code) in [(holder, 70), (waiter, 69)] {
+    for (running, code, option) in [
+        (holder, 70, "increase --ttl"),
+        (waiter, 69, "--node-timeout"),
+    ] {
         let result = running.finish();
         result.assert_code(code);
-        result.assert_stderr_contains("--node-timeout");
+        result.assert_stderr_contains(option);
     }
 }

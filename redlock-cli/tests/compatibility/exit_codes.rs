@@ -62,8 +62,8 @@ fn without_a_quorum() {
     let token = fleet.expect(Released, "acquire job", 0);
     fleet.servers[0].freeze();
 
-    let extend = format!("extend {token}");
-    let release = format!("release {token}");
+    let extend = format!("extend --timeout 2s {token}");
+    let release = format!("release --timeout 2s {token}");
     let commands = [
         "run --wait 0 job -- true",
         "acquire --wait 0 job",

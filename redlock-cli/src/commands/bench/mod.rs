@@ -87,8 +87,8 @@ fn connect(args: &BenchArgs) -> Result<Redlock, Failure> {
         .default_ttl(args.ttl)
         // These locks protect nothing, and the guard adds no command to a cycle.
         .restart_guard(Duration::ZERO)
-        .handshake_timeout(args.nodes.timeout)
-        .connect_timeout(args.nodes.timeout.max(retry::WINDOW))
+        .handshake_timeout(args.nodes.timeout())
+        .connect_timeout(args.nodes.timeout().max(retry::WINDOW))
         // Keys are never reused, so their fence counters must not accumulate on the servers.
         .fence_retention(Duration::from_secs(1));
     if let Some(timeout) = args.node_timeout {

@@ -85,11 +85,13 @@ impl<'a> Summary<'a> {
         }
     }
 
-    /// Renders the tables and then the findings, with an empty line between any two.
+    /// Renders the running guards, the tables and the other findings, with an empty line between
+    /// any two.
     pub(super) fn text(&self, is_verbose: bool) -> String {
         let layout = Layout::of_stdout();
 
-        let mut sections = vec![tables::overview(&self.nodes, is_verbose, layout)];
+        let mut sections = findings::guards(self, layout);
+        sections.push(tables::overview(&self.nodes, is_verbose, layout));
         if is_verbose {
             sections.push(tables::servers(&self.nodes, layout));
             sections.push(tables::timing(&self.nodes, layout));

@@ -1,12 +1,15 @@
 //! Says when a free lock cannot be acquired, because a server may have lost locks.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::Node;
 use crate::guard::{RunningGuard, time_until_quorum};
 use crate::inspect::NodeResult;
 use crate::inspect::locks::{KeyReport, LockState};
+use crate::layout::Layout;
 use crate::options::ACQUIRE_TTL;
-use crate::text::{duration, span};
+use crate::text::{duration, escape, span};
 
 /// Returns for how long guards keep `redlock acquire` from a quorum, if they do.
 pub(super) fn of_acquire(found: &[NodeResult<KeyReport>]) -> Option<Duration> {
@@ -30,12 +33,19 @@ pub(super) fn caveat(state: &LockState, found: &[NodeResult<KeyReport>]) -> Stri
 
     match time_until_grant(found) {
         Some(Duration::ZERO) => String::new(),
-        Some(delay) => format!(
-            "; `redlock acquire` (TTL {}) cannot get it for at least {}, because a server may \
-             have lost locks",
-            duration(ACQUIRE_TTL),
-            span(delay)
-        ),
+        Some(delay) => {
+            let mut reports = found.iter().flat_map(|node| &node.result);
+            let is_pending = reports.any(|it| it.acquire_guard.is_some_and(|it| !it.has_started));
+            let effect = if is_pending {
+                "must first wait for the guard".to_owned()
+            } else {
+                format!("cannot get it for at least {}", span(delay))
+            };
+            format!(
+                "; `redlock acquire` (TTL {}) {effect}, because a server may have lost locks",
+                duration(ACQUIRE_TTL)
+            )
+        }
         // A quorum of nodes was read, or the lock would not be free.
         None => {
             "; lock clients refuse a server that denies INFO, unless its URL has guard=off".into()
@@ -43,9 +53,38 @@ pub(super) fn caveat(state: &LockState, found: &[NodeResult<KeyReport>]) -> Stri
     }
 }
 
+/// Describes each guarded server, followed by an empty line.
+pub(super) fn guards<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> String {
+    let layout = Layout::of_stdout();
+
+    let mut text = String::new();
+    let mut described = BTreeSet::new();
+    for node in nodes {
+        let Some(acquire_guard) = node.acquire_guard else {
+            continue;
+        };
+
+        // With `--slots`, a node is listed for every slot.
+        let is_new = described.insert(&node.address);
+        if is_new {
+            let line = format!("{} {}", node.address, describe(node.guard, acquire_guard));
+            text += &layout.paragraph("", &escape(line));
+        }
+    }
+
+    if !text.is_empty() {
+        text.push('\n');
+    }
+    text
+}
+
 /// Completes a sentence about a server, given its guards for the default TTLs of `redlock run` and
 /// `redlock acquire`.
-pub(super) fn describe(run: Option<RunningGuard>, acquire: RunningGuard) -> String {
+fn describe(run: Option<RunningGuard>, acquire: RunningGuard) -> String {
+    if let Some(pending) = acquire.describe_if_pending() {
+        return pending;
+    }
+
     let ttl = duration(ACQUIRE_TTL);
     let long = span(acquire.left);
     let effect = match run.map(|guard| span(guard.left)) {
@@ -53,11 +92,5 @@ pub(super) fn describe(run: Option<RunningGuard>, acquire: RunningGuard) -> Stri
         Some(short) => format!("no new lock for {short}, and none with a TTL of {ttl} for {long}"),
         None => format!("no lock with a TTL of {ttl} for {long}"),
     };
-
-    let reason = acquire.reason;
-    format!(
-        "{}, and grants {effect}{}",
-        reason.cause(),
-        reason.condition()
-    )
+    format!("{}, and grants {effect}", acquire.reason.cause())
 }

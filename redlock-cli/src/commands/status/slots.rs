@@ -76,7 +76,7 @@ impl Slots {
         })
     }
 
-    /// Renders a summary, one line per slot, and the node faults.
+    /// Renders the guards, a summary, one line per slot, and the node faults.
     pub(super) fn text(&self, resource: &OsStr) -> String {
         let Self {
             held,
@@ -89,7 +89,9 @@ impl Slots {
             0 => String::new(),
             count => format!(", {count} unknown"),
         };
-        let mut text = format!(
+        let nodes = || slots.iter().flat_map(|slot| &slot.nodes);
+        let mut text = delay::guards(nodes());
+        text += &format!(
             "{}: {held} of {} slots held, {free} free{unknown}\n\n",
             quoted_arg(resource),
             slots.len()
@@ -104,7 +106,7 @@ impl Slots {
             text += &layout.paragraph("", &format!("{headline}{waiting}"));
         }
 
-        text + &faults(slots.iter().flat_map(|slot| &slot.nodes))
+        text + &faults(nodes())
     }
 }
 

@@ -27,6 +27,7 @@ pub(super) fn add_findings(
             finding: finding.text.to_owned(),
             advice: finding.advice.map(Advice::new),
             is_actionable: finding.severity > Severity::Ok,
+            is_running_guard: false,
         });
     }
     verdicts.extend(own);

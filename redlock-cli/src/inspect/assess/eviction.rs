@@ -2,8 +2,7 @@
 
 use super::Advice;
 use super::guard::SWITCH_OFF;
-use super::verdict::{Topic, Verdict, sentence};
-use crate::guard::FIRST_LOCK_IS_REFUSED;
+use super::verdict::{Topic, Verdict};
 use crate::inspect::probe::{NO_EVICTION, NodeReport};
 use crate::inspect::products::{CACHE_MODE_ADVICE, CACHE_MODE_POLICY};
 
@@ -50,16 +49,16 @@ pub(super) fn verdict(report: &NodeReport) -> Option<Verdict> {
         }
         Some(count @ 1..) if has_limit => {
             let finding = format!(
-                "{risk} It has evicted {count}. After each eviction it grants no new lock for one \
-                 TTL or --at-least, so it grants none while it keeps evicting. {}",
-                sentence(FIRST_LOCK_IS_REFUSED)
+                "{risk} It has evicted {count}. After each eviction it grants no new lock for at \
+                 least one TTL, so it grants none while it keeps evicting. That time counts from \
+                 when a lock client first notices the eviction."
             );
             Verdict::warning(Topic::Eviction, finding, advice.alternative(SWITCH_OFF))
         }
         Some(_) => {
             let finding = format!(
                 "{risk} After an eviction, holders can lose their locks, and the server grants no \
-                 new lock for one TTL or --at-least."
+                 new lock for at least one TTL."
             );
             Verdict::note(Topic::Eviction, finding, advice.alternative(SWITCH_OFF))
         }
@@ -95,8 +94,9 @@ fn risk(policy: Option<&str>, has_limit: bool) -> String {
 
 fn advice(policy: Option<&str>) -> Advice {
     let Some(policy) = policy else {
-        return "If this server is also a cache, use another one for locks. Otherwise turn \
-                eviction off in the provider's settings."
+        return "If this server is also a cache, stop all lock clients, and use another one for \
+                locks. Otherwise turn eviction off in the provider's settings, once no holder of \
+                an evicted lock is working."
             .into();
     };
     if policy == CACHE_MODE_POLICY {
@@ -104,8 +104,9 @@ fn advice(policy: Option<&str>) -> Advice {
     }
 
     Advice::new(
-        "If this server is also a cache, use another one for locks: without eviction, a full \
-         server rejects every application's writes. Otherwise:",
+        "If this server is also a cache, stop all lock clients, and use another one for locks: \
+         without eviction, a full server rejects every application's writes. Otherwise, once no \
+         holder of an evicted lock is working:",
     )
     .step(
         "On the server and every replica, run:",

@@ -41,9 +41,13 @@ pub(super) fn verdicts(report: &NodeReport, expected: &Expectations) -> Vec<Verd
 
 /// Returns the guard that ends last among the node's primaries.
 pub(super) fn running(report: &NodeReport, expected: &Expectations) -> Option<RunningGuard> {
-    let faults = report.primaries.iter().map(|(_, it)| fault(it, expected));
-    let guards = faults.filter_map(|fault| RunningGuard::of(&fault?));
+    let guards = (report.primaries.iter()).filter_map(|(_, primary)| guard(primary, expected));
     guards.max_by_key(|guard| guard.left)
+}
+
+fn guard(report: &NodeReport, expected: &Expectations) -> Option<RunningGuard> {
+    let evidence = report.guard_evidence.as_ref()?;
+    evidence.guard(&fault(report, expected)?)
 }
 
 /// Returns why a new client would get no vote at the end of the probe.
@@ -58,10 +62,9 @@ fn fault(report: &NodeReport, expected: &Expectations) -> Option<NodeFault> {
 
 /// Says whether a guard is running, and whether a chosen one fits the server and the TTL.
 fn state(report: &NodeReport, expected: &Expectations) -> Option<Verdict> {
-    let fault = fault(report, expected);
     let chosen = expected.restart_guard.filter(|guard| !guard.is_zero());
 
-    if fault == Some(NodeFault::UnknownIdentity) {
+    if fault(report, expected) == Some(NodeFault::UnknownIdentity) {
         return Some(Verdict::problem(
             Topic::RestartGuard,
             "The server's uptime cannot be read, so the restart guard never counts its votes.",
@@ -80,7 +83,7 @@ fn state(report: &NodeReport, expected: &Expectations) -> Option<Verdict> {
         ));
     }
 
-    let Some(guard) = fault.as_ref().and_then(RunningGuard::of) else {
+    let Some(guard) = guard(report, expected) else {
         let is_on = expected.has_restart_guard() && report.server.uptime_secs.is_some();
         let finding = "The server has been the primary for long enough to grant locks.";
         return is_on.then(|| Verdict::ok(Topic::RestartGuard, finding));
@@ -88,32 +91,31 @@ fn state(report: &NodeReport, expected: &Expectations) -> Option<Verdict> {
 
     let advice = match guard.reason {
         Reason::Evicted | Reason::UndatedEviction => {
-            "Stop the evictions, because each further one restarts that time."
+            "Free some memory, because each further eviction starts the guard again."
         }
-        Reason::Started => {
+        Reason::Started | Reason::Restarted => {
             "Wait until then before you restart another node. For a test server, add \
              ?guard=off to the URL."
         }
-        Reason::Restarted => {
-            "Wait until then before you restart another node. A lock with a shorter TTL is \
-             granted sooner. For a test server, add ?guard=off to the URL."
-        }
         Reason::Takeover | Reason::UndatedPromotion => {
-            "Wait until then before you restart or fail over another node."
+            "Wait until the guard has ended before you restart or fail over another node."
         }
     };
-    let finding = sentence(&format!(
-        "the server {}, so a new client gets no lock from it for {}{}",
-        guard.reason.cause(),
-        text::span(guard.left),
-        guard.reason.condition()
-    ));
+    let state = guard.describe_if_pending().unwrap_or_else(|| {
+        let (cause, left) = (guard.reason.cause(), text::span(guard.left));
+        format!("{cause}, so a new client gets no lock from it for {left}")
+    });
+    let finding = sentence(&format!("the server {state}"));
 
     // A chosen guard can be long, and a rolling restart continues as soon as the check passes.
-    Some(if chosen.is_some() {
+    let verdict = if chosen.is_some() {
         Verdict::warning(Topic::RestartGuard, finding, advice)
     } else {
         Verdict::note(Topic::RestartGuard, finding, advice)
+    };
+    Some(Verdict {
+        is_running_guard: true,
+        ..verdict
     })
 }
 
@@ -158,9 +160,10 @@ fn suggest_durable(report: &NodeReport, expected: &Expectations) -> Option<Verdi
             "Locks survive a restart of this server, but clients still wait after each one.",
             if report.is_replicated() {
                 "If every replica has the same settings, add ?durable=true to the URL of every \
-                 client."
+                 client, once the guard has ended for your longest TTL."
             } else {
-                "Add ?durable=true to the URL of every client."
+                "Add ?durable=true to the URL of every client, once the guard has ended for your \
+                 longest TTL."
             },
         )
     })
@@ -222,8 +225,8 @@ pub(super) fn eviction_rules(report: &NodeReport, expected: &Expectations) -> Op
         Topic::Permissions,
         format!(
             "The ACL user lacks {missing}, so clients cannot tell when the server has evicted \
-             keys. After one eviction, every new client then has to wait for its lock's TTL or \
-             --at-least."
+             keys. After one eviction, every new client then has to wait for at least its lock's \
+             TTL."
         ),
         format!("Grant {missing}."),
     ))

@@ -93,7 +93,7 @@ pub(crate) fn compare(ours: &[NodeReport], theirs: &[NodeReport]) -> Verdict {
         Advice::new("Give all clients the same servers and databases. To replace a node:")
             .step("Add the new node to every client.", &[])
             .step(
-                "Wait for the longest --ttl or --at-least, including the TTLs of extensions. With \
+                "Wait for the longest TTL or `run --at-least`, including the TTLs of extensions. With \
                  fencing tokens, add the servers' clock difference.",
                 &[],
             )

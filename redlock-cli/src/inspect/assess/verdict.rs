@@ -93,6 +93,9 @@ pub(crate) struct Verdict {
     /// Whether the user has anything to change or verify. Other verdicts need `--verbose`.
     #[serde(skip)]
     pub(crate) is_actionable: bool,
+    /// Whether it says that the server grants no new lock now. The text starts with these.
+    #[serde(skip)]
+    pub(crate) is_running_guard: bool,
 }
 
 impl Verdict {
@@ -103,6 +106,7 @@ impl Verdict {
             finding: finding.into(),
             advice: None,
             is_actionable: false,
+            is_running_guard: false,
         }
     }
 

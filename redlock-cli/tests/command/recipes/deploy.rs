@@ -39,9 +39,10 @@ fn recipe_text(start: &str, end: &str) -> &'static str {
     excerpt(RECIPES, "CI pipelines", start, end)
 }
 
+/// Returns the line with `redlock run`, for the same lock as the other pipeline.
 fn single_step(flags: &str) -> String {
     let arguments = recipe_text("exec redlock run", "\n");
-    format!("exec redlock run {flags}{arguments}")
+    format!("exec redlock run {flags}{arguments}").replace("lock:rollout", LOCK)
 }
 
 fn several_steps() -> String {

@@ -46,7 +46,7 @@ mod once_per_period {
         assert_eq!(error.to_string(), JOB_FAILED);
         first.close().await;
 
-        tokio::time::sleep(9 * MINUTE).await;
+        tokio::time::sleep(7 * MINUTE).await;
         assert_eq!(
             nightly(&second, write_report).await.unwrap(),
             Outcome::Skipped
@@ -54,6 +54,23 @@ mod once_per_period {
 
         tokio::time::sleep(2 * MINUTE).await;
         assert_eq!(nightly(&second, write_report).await.unwrap(), Outcome::Ran);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_host_runs_the_job_after_a_restart() {
+        let (first, nodes) = redlock_sim::simulated(1);
+        let second = nodes.client();
+        tokio::time::sleep(MINUTE).await;
+        nodes.kill(0);
+        nodes.revive(0, redlock_sim::Memory::Lose);
+
+        let outcomes = tokio::join!(
+            nightly(&first, write_report),
+            nightly(&second, write_report)
+        );
+
+        let outcomes = [outcomes.0.unwrap(), outcomes.1.unwrap()];
+        assert!(outcomes.contains(&Outcome::Ran) && outcomes.contains(&Outcome::Skipped));
     }
 
     #[tokio::test(start_paused = true)]

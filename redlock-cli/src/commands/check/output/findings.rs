@@ -20,7 +20,16 @@ struct Finding<'a> {
     text: String,
 }
 
-/// Returns one section per piece of advice: first on the nodes, and then on the node list.
+/// Returns the sections on the guards that are running.
+pub(super) fn guards(summary: &Summary<'_>, layout: Layout) -> Vec<String> {
+    let mut findings = on_nodes(&summary.nodes, layout);
+    findings.retain(|finding| finding.verdict.is_running_guard);
+
+    let groups = group_by_advice(findings);
+    groups.iter().map(|group| section(group, layout)).collect()
+}
+
+/// Returns one section per further piece of advice: first on the nodes, and then on the node list.
 pub(super) fn sections(summary: &Summary<'_>, is_verbose: bool, layout: Layout) -> Vec<String> {
     let is_shown =
         |verdict: &Verdict| is_verbose || verdict.is_actionable || verdict.topic == Topic::Quorum;
@@ -36,6 +45,7 @@ pub(super) fn sections(summary: &Summary<'_>, is_verbose: bool, layout: Layout) 
     let mut shown: Vec<&Verdict> = findings.iter().map(|finding| finding.verdict).collect();
     shown.extend(&overall);
 
+    findings.retain(|finding| !finding.verdict.is_running_guard);
     let mut sections = Vec::new();
     for group in group_by_advice(findings) {
         sections.push(section(&group, layout));
