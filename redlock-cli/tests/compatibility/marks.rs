@@ -1,4 +1,4 @@
-//! Both versions share the key that dates a promotion, and list no such key as a lock.
+//! Both versions share the keys that date a promotion and an eviction, and list no such key as a lock.
 
 use crate::fixture::Version::{self, Current, Released};
 use crate::fixture::{BOTH_ORDERS, expect_exit};
@@ -102,28 +102,13 @@ fn versions_date_the_promotion_of_a_cluster_member() {
         lock,
     };
 
-    // With a hash tag in the prefix, both versions use one key.
     target("--key-prefix {job}: a").assert_date_is_shared();
-
-    // Otherwise its slot has changed, and the current version copies the former key's age.
-    let target = target("{job}");
-    let former_key = target.date(Released);
-    expect_exit(&mut target.job(Current), 0);
-    assert_eq!(server.integer(&["DBSIZE"]), 2);
-    expect_exit(&mut target.job(Released), 0);
-    target.assert_no_lock_is_listed();
-
-    server.integer(&["DEL", &former_key]);
-    expect_exit(&mut target.job(Current), 0);
-
-    // The release knows only its own key, so it counts from now, and leaves the other one alone.
-    expect_exit(&mut target.job(Released), 69);
-    expect_exit(&mut target.job(Current), 0);
+    target("{job}").assert_date_is_shared();
 }
 
 #[test]
 #[ignore = "needs the released binaries; run `.ci/run compatibility`"]
-fn no_version_lists_the_key_that_dates_an_eviction() {
+fn versions_accept_each_others_date_of_an_eviction() {
     let options = ["--maxmemory-policy", "volatile-lru"];
     let server = RealServer::start(programs().last().unwrap(), &options);
     server.ok(&["SET", "page", "cached", "EX", "600"]);
@@ -136,6 +121,6 @@ fn no_version_lists_the_key_that_dates_an_eviction() {
         url: server.url(),
         lock: "job",
     };
+    target.assert_date_is_shared();
     assert_eq!(target.date(Current), "redlock:evicted:redlock-promoted");
-    target.assert_no_lock_is_listed();
 }
