@@ -15,14 +15,16 @@ pub(crate) fn between((min, max): (Duration, Duration), random: u32) -> Duration
 
 /// SplitMix64 (Steele, Lea, Flood 2014), which is fast and works with any seed.
 #[derive(Clone, Debug)]
-pub(crate) struct Rng(u64);
+pub struct Rng(u64);
 
 impl Rng {
-    pub(crate) const fn new(seed: u64) -> Self {
+    /// Creates a generator.
+    pub const fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    pub(crate) const fn next_u64(&mut self) -> u64 {
+    /// Returns a uniformly distributed `u64`.
+    pub const fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
