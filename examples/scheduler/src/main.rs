@@ -119,7 +119,7 @@ async fn run_candidate(
             // `run` is dropped at its next await point if the term is lost.
             ended = term.until_lost(run(settings, epoch)) => match ended {
                 Ok(failed) => failed?,
-                Err(reason) => log(&format!("{name} lost leadership: {reason}")),
+                Err(loss) => log(&format!("{name} lost leadership: {loss}")),
             },
             () = &mut stop => {
                 log(&format!("{name} resigns"));

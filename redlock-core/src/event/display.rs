@@ -109,16 +109,17 @@ impl fmt::Display for Event {
 
             Self::Connected { .. } => f.write_str("connected to a quorum of nodes"),
             Self::ConnectFailed { error, .. }
-            | Self::OwnerTold {
-                owner: Err(error), ..
+            | Self::HolderTold {
+                holder: Err(error), ..
             } => {
                 write!(f, "{error}")
             }
-            Self::OwnerTold {
-                owner: Ok(None), ..
+            Self::HolderTold {
+                holder: Ok(None), ..
             } => f.write_str("the lock has no holder"),
-            Self::OwnerTold {
-                owner: Ok(Some(_)), ..
+            Self::HolderTold {
+                holder: Ok(Some(_)),
+                ..
             } => f.write_str("the lock has a holder"),
             Self::ExtendedByToken { result: Ok(_), .. } => f.write_str("extended a detached lock"),
             Self::ReleasedByToken { result: Ok(_), .. } => f.write_str("released a detached lock"),

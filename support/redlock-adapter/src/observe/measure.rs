@@ -260,7 +260,7 @@ fn on_event(event: &Event, context: &Context, client: ClientId) {
         Event::HolderSeen { .. }
         | Event::WaitCauseChanged { .. }
         | Event::HeldHere { .. }
-        | Event::OwnerTold { .. }
+        | Event::HolderTold { .. }
         | Event::ExtendedByToken { .. }
         | Event::ReleasedByToken { .. }
         | Event::DeadlineMoved { .. }

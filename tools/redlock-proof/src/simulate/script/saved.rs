@@ -147,7 +147,7 @@ fn the_reservation_of_a_detached_lock_may_block_a_waiter_if_another_node_fails()
     ];
 
     let timeline = timeline(&script);
-    assert!(timeline.contains("held by another owner"), "{timeline}");
+    assert!(timeline.contains("locked by another holder"), "{timeline}");
 }
 
 /// Node 0 misses the grant, and node 2 denies extensions. Each failed adoption therefore renews the
@@ -244,7 +244,7 @@ fn a_release_that_is_delayed_may_prolong_at_least() {
     script.faults = vec![fault(Fault::Partitioned(0..1), 0, release, millis(1_500))];
 
     let timeline = timeline(&script);
-    assert!(timeline.contains("held by another owner"), "{timeline}");
+    assert!(timeline.contains("locked by another holder"), "{timeline}");
 }
 
 /// The adoption reaches nodes 0 and 2 first, and then needs the late key on node 3.
@@ -349,7 +349,7 @@ fn the_remaining_key_of_a_lost_lock_with_at_least_may_block_a_waiter() {
     ];
 
     let timeline = timeline(&script);
-    assert!(timeline.contains("held by another owner"), "{timeline}");
+    assert!(timeline.contains("locked by another holder"), "{timeline}");
 }
 
 /// Job 0 lacks node 2. Each try gets that node and passes it to job 1, which takes that for a split

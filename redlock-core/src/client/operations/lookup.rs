@@ -16,7 +16,7 @@ use core::time::Duration;
 /// The last byte of a value to read. Lock values are shorter, and other values can have any size.
 const LAST_BYTE: u32 = 255;
 
-pub(in crate::client) struct OwnerQuery {
+pub(in crate::client) struct HolderLookup {
     key: Bytes,
     start: Instant,
     deadline: Instant,
@@ -33,7 +33,7 @@ enum KeyState {
     Failed(NodeFault),
 }
 
-impl OwnerQuery {
+impl HolderLookup {
     pub(in crate::client) fn new(services: &Services, resource: &[u8]) -> Self {
         let Services { cx, nodes, .. } = services;
         let key = Bytes::from([cx.config.key_prefix(), resource].concat());
@@ -61,7 +61,7 @@ impl OwnerQuery {
     pub(super) fn start(&self, operation: OperationId, services: &mut Services) -> Option<Event> {
         let Services { cx, nodes, .. } = services;
         let key = &self.key;
-        let tag = Tag::Owner { operation };
+        let tag = Tag::Lookup { operation };
         let timeout = cx.default_timeout();
 
         for command in [command::get_range(key, 0, LAST_BYTE), command::pttl(key)] {
@@ -129,8 +129,8 @@ impl OwnerQuery {
                     // The lock lasts for as long as a quorum of its keys does.
                     let ttls = self.sorted_ttls(value);
                     if let Some(&ttl) = ttls.iter().nth_back(needed - 1) {
-                        let owner = Ok(Some(describe_owner(value, ttl)));
-                        return Some(Event::OwnerTold { operation, owner });
+                        let holder = Ok(Some(describe_holder(value, ttl)));
+                        return Some(Event::HolderTold { operation, holder });
                     }
                     largest_share = largest_share.max(ttls.len());
                 }
@@ -139,9 +139,9 @@ impl OwnerQuery {
 
         // The lock is free only if the unknown nodes cannot complete any value's quorum.
         if largest_share + pending + failed < needed {
-            return Some(Event::OwnerTold {
+            return Some(Event::HolderTold {
                 operation,
-                owner: Ok(None),
+                holder: Ok(None),
             });
         }
         if pending > 0 {
@@ -192,14 +192,14 @@ impl OwnerQuery {
             elapsed: services.cx.now.saturating_duration_since(self.start),
             nodes,
         };
-        Event::OwnerTold {
+        Event::HolderTold {
             operation,
-            owner: Err(error),
+            holder: Err(error),
         }
     }
 }
 
-fn describe_owner(value: &Bytes, ttl: Duration) -> Holder {
+fn describe_holder(value: &Bytes, ttl: Duration) -> Holder {
     let (name, requested_at) = token::describe(value);
     Holder {
         name,
