@@ -18,6 +18,7 @@ use std::time::Duration;
 const IPV6_WAIT: Duration = Duration::from_secs(1);
 
 const ALIAS_WITHOUT_ADDRESS: &str = "the name is an alias, and the server gave no address for it";
+const NO_RECURSION: &str = "the server does not offer recursion";
 
 /// The addresses of a name. It is empty if a server has answered that there are none.
 pub(super) type Answer = Result<Vec<IpAddr>, NetError>;
@@ -26,6 +27,23 @@ pub(super) type Answer = Result<Vec<IpAddr>, NetError>;
 enum Records {
     NoSuchName,
     Addresses(Vec<IpAddr>),
+}
+
+impl Records {
+    /// Returns whether this decides the lookup of the name, even if the other family has failed.
+    const fn is_final(&self) -> bool {
+        match self {
+            Self::NoSuchName => true,
+            Self::Addresses(ips) => !ips.is_empty(),
+        }
+    }
+
+    fn into_ips(self) -> Vec<IpAddr> {
+        match self {
+            Self::NoSuchName => Vec::new(),
+            Self::Addresses(ips) => ips,
+        }
+    }
 }
 
 /// A name server during one lookup.
@@ -67,21 +85,19 @@ impl Server {
             Err(_) => Err(NetError::Timeout),
         };
 
-        let mut ips = Vec::new();
-        let mut is_unknown = false;
-        let mut failure = None;
-        for records in [ipv4, ipv6] {
-            match records {
-                Ok(Records::Addresses(found)) => ips.extend(found),
-                Ok(Records::NoSuchName) => is_unknown = true,
-                Err(error) => failure = Some(error),
+        match (ipv4, ipv6) {
+            (Ok(ipv4), Ok(ipv6)) => Ok([ipv4.into_ips(), ipv6.into_ips()].concat()),
+            (Ok(records), Err(_)) | (Err(_), Ok(records)) if records.is_final() => {
+                Ok(records.into_ips())
             }
-        }
+            (Err(error), _) | (_, Err(error)) if is_alias(&error) => Err(error),
 
-        match failure {
-            // The name may have addresses of the family that has failed.
-            Some(error) if ips.is_empty() && !is_unknown => Err(error),
-            _ => Ok(ips),
+            // glibc takes these for a name without addresses. A failure here would skip the search
+            // domain at which it finds its server.
+            (Ok(_), Err(_)) => Ok(Vec::new()),
+            (Err(NetError::Dns(_)), Ok(_)) if self.asks_for_ipv6 => Ok(Vec::new()),
+
+            (Err(error), _) => Err(error),
         }
     }
 
@@ -128,6 +144,11 @@ pub(super) fn is_alias(error: &NetError) -> bool {
     matches!(error, NetError::Message(ALIAS_WITHOUT_ADDRESS))
 }
 
+/// Returns whether the server has replied that it cannot or will not search, as with `REFUSED`.
+pub(super) fn is_reply(error: &NetError) -> bool {
+    matches!(error, NetError::Dns(_) | NetError::Message(NO_RECURSION))
+}
+
 fn records_of(response: &DnsResponse) -> Result<Records, NetError> {
     if response.response_code == ResponseCode::NXDomain {
         return Ok(Records::NoSuchName);
@@ -138,7 +159,7 @@ fn records_of(response: &DnsResponse) -> Result<Records, NetError> {
 
     // Such a server has not searched, so its empty response says nothing about the name.
     if response.answers.is_empty() && !response.authoritative && !response.recursion_available {
-        return Err("the server does not offer recursion".into());
+        return Err(NetError::Message(NO_RECURSION));
     }
 
     let records = response.answers.iter();

@@ -32,12 +32,16 @@ enum Reply {
 }
 
 const UNKNOWN: Reply = Reply::Code(ResponseCode::NXDomain);
-const FAILURES: [Reply; 4] = [
-    Reply::Code(ResponseCode::Refused),
-    Reply::Code(ResponseCode::ServFail),
+const SERVFAIL: Reply = Reply::Code(ResponseCode::ServFail);
+const REFUSED: Reply = Reply::Code(ResponseCode::Refused);
+
+/// The failures after which glibc tries no further search domain.
+const REFUSALS: [Reply; 3] = [
+    REFUSED,
     Reply::Code(ResponseCode::NotImp),
     Reply::NoRecursion,
 ];
+const FAILURES: [Reply; 4] = [SERVFAIL, REFUSALS[0], REFUSALS[1], REFUSALS[2]];
 
 /// A name server on loopback.
 #[derive(Clone)]
@@ -402,9 +406,9 @@ fn a_failure_of_the_first_server_does_not_lead_to_a_later_search_domain() {
 }
 
 #[test]
-fn the_search_ends_if_all_servers_fail_for_a_name() {
+fn the_search_ends_if_all_servers_refuse_a_name() {
     for (host, first_name) in [("x", "x.a.test."), ("x.y", "x.y.")] {
-        for failure in FAILURES {
+        for failure in REFUSALS {
             let server = Mock::start(move |name, _| {
                 if name == first_name {
                     failure
@@ -419,10 +423,40 @@ fn the_search_ends_if_all_servers_fail_for_a_name() {
     }
 }
 
+/// The expected results are those of glibc 2.36.
+#[test]
+fn the_search_goes_on_if_the_last_reply_is_servfail() {
+    let (next_domain, as_written) = (PRIVATE, PUBLIC);
+    for (replies, expected) in [
+        ([SERVFAIL, SERVFAIL], next_domain),
+        ([REFUSED, SERVFAIL], next_domain),
+        ([SERVFAIL, Reply::Silence], next_domain),
+        ([SERVFAIL, REFUSED], as_written),
+        ([SERVFAIL, Reply::NoRecursion], as_written),
+    ] {
+        let [first, second] = replies.map(|reply| {
+            Mock::start(move |name, _| match name {
+                "x.y.a.test." => reply,
+                "x.y.b.test." => Reply::Address(next_domain),
+                _ => Reply::Address(as_written),
+            })
+        });
+        let mut settings = settings(&[&first, &second], &format!("{SEARCH}\noptions ndots:5"));
+        settings.options.timeout = Duration::from_secs(2);
+        settings.options.attempts = 1;
+
+        assert_eq!(
+            look_up(&settings, "x.y").unwrap(),
+            [expected],
+            "{replies:?}"
+        );
+    }
+}
+
 /// In Kubernetes, the node's own search domain precedes the full name of a Service.
 #[test]
 fn a_name_with_dots_is_asked_for_as_written_after_a_search_domain_has_failed() {
-    for failure in FAILURES.into_iter().chain([Reply::Silence]) {
+    for failure in REFUSALS.into_iter().chain([Reply::Silence]) {
         let server = Mock::start(move |name, _| match name {
             "x.y.a.test." => failure,
             "x.y." => Reply::Address(PRIVATE),
@@ -438,12 +472,11 @@ fn a_name_with_dots_is_asked_for_as_written_after_a_search_domain_has_failed() {
 }
 
 #[test]
-fn the_failure_of_a_search_domain_is_reported_if_the_name_as_written_is_unknown() {
+fn the_failure_of_a_search_domain_is_reported_if_the_other_names_are_unknown() {
     for ndots in [1, 5] {
         let server = Mock::start(|name, _| match name {
             "x.y.a.test." => Reply::Code(ResponseCode::ServFail),
-            "x.y." => UNKNOWN,
-            _ => Reply::Address(PUBLIC),
+            _ => UNKNOWN,
         });
         let settings = settings(&[&server], &format!("{SEARCH}\noptions ndots:{ndots}"));
 
@@ -465,14 +498,17 @@ fn an_alias_without_an_address_does_not_lead_to_the_name_as_written() {
     assert!(error.contains("is an alias"), "{error}");
 }
 
+/// The search goes on exactly if that of glibc 2.36 does.
 #[test]
-fn a_failure_for_one_address_family_ends_the_search_unless_the_name_is_unknown() {
+fn a_failure_ends_the_search_only_without_an_answer_for_the_other_address_family() {
     let none = Reply::Code(ResponseCode::NoError);
-    let failure = Reply::Code(ResponseCode::ServFail);
     for (a, aaaa, expected) in [
-        (none, failure, None),
-        (failure, none, None),
-        (UNKNOWN, failure, Some(vec![PRIVATE])),
+        (none, REFUSED, Some(vec![PRIVATE])),
+        (REFUSED, none, Some(vec![PRIVATE])),
+        (Reply::NoRecursion, none, None),
+        (REFUSED, SERVFAIL, None),
+        (SERVFAIL, REFUSED, Some(vec![PRIVATE])),
+        (UNKNOWN, REFUSED, Some(vec![PRIVATE])),
         (none, none, Some(vec![PRIVATE])),
     ] {
         let server = Mock::start(move |name, kind| match name {
@@ -501,6 +537,12 @@ fn no_aaaa_asks_only_for_ipv4_addresses() {
 }
 
 #[test]
+fn no_aaaa_does_not_take_a_refusal_for_an_answer() {
+    let settings = settings(&[&Mock::always(REFUSED)], "options no-aaaa");
+    look_up(&settings, "x.").unwrap_err();
+}
+
+#[test]
 fn use_vc_asks_only_over_tcp() {
     let server = Mock::over_tcp(Reply::Address(PRIVATE));
     let settings = settings(&[&server], "options use-vc");
@@ -517,7 +559,7 @@ fn a_truncated_response_is_fetched_over_tcp() {
 #[test]
 fn a_silent_server_does_not_hide_an_earlier_error_code() {
     let first = Mock::start(|name, _| match name {
-        "x.a.test." => Reply::Code(ResponseCode::ServFail),
+        "x.a.test." => REFUSED,
         "x.b.test." => Reply::Address(PRIVATE),
         _ => UNKNOWN,
     });
@@ -527,7 +569,7 @@ fn a_silent_server_does_not_hide_an_earlier_error_code() {
     settings.options.attempts = 1;
 
     let error = look_up(&settings, "x").unwrap_err().to_string();
-    assert!(error.contains("Server Failure"), "{error}");
+    assert!(error.contains("Refused"), "{error}");
 }
 
 #[test]
@@ -546,7 +588,7 @@ fn a_timeout_does_not_lead_to_a_later_search_domain() {
 
 #[test]
 fn a_timeout_does_not_lead_a_fallback_to_another_name() {
-    let first = Mock::always(Reply::Code(ResponseCode::ServFail));
+    let first = Mock::always(REFUSED);
     let second = Mock::start(|name, _| match name {
         "x." => Reply::Address(PUBLIC),
         _ => Reply::Silence,
