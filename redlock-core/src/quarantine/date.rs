@@ -4,7 +4,7 @@ use crate::time::{Drift, Instant};
 use core::time::Duration;
 
 /// Returns the time for which a server that reports this uptime has certainly been up.
-pub(super) fn least_uptime(secs: i64) -> Duration {
+pub(crate) fn least_uptime(secs: i64) -> Duration {
     // Servers subtract two truncated timestamps, which overstates the uptime by up to a second.
     Duration::from_secs(u64::try_from(secs).unwrap_or(0).saturating_sub(1))
 }

@@ -1,11 +1,10 @@
 //! Follows a server's eviction policy and its count of evicted keys (R37).
 
 use super::date::Date;
-use super::evidence::History;
 use super::{Cause, Incident, Quarantine};
 use crate::address::Address;
-use crate::node::handshake::Greeting;
 use crate::time::Instant;
+use crate::wire::greeting::Greeting;
 use crate::wire::handshake::Info;
 use core::time::Duration;
 
@@ -17,7 +16,7 @@ const POLICY_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct Evictions {
     /// Whether the server counts evictions, and its settings do not rule them out.
     pub(crate) is_possible: bool,
-    /// The latest count of evicted keys.
+    /// The latest count of evicted keys that the current process has reported.
     pub(crate) count: Option<i64>,
     /// When to ask for the policy again. It is `None` if the server reports no count.
     policy_due: Option<Instant>,
@@ -31,15 +30,17 @@ impl Evictions {
     }
 
     /// Learns from the `stats` section. Returns whether keys may have been evicted since the last one.
-    fn on_count(&mut self, info: &Info, is_same_process: bool) -> bool {
+    /// With `is_marked`, another client has stored the date of an eviction.
+    fn on_count(&mut self, info: &Info, is_marked: bool) -> bool {
         let count = info.evicted_keys;
         let before = self.count;
         self.count = count.or(before);
 
-        // Any change may hide an eviction, because the count can be reset. A rise proves one, even if
-        // the policy has changed since, but only if one process has reported both counts.
-        let has_risen = is_same_process && before.is_some() && count > before;
-        has_risen || (self.is_possible && count != before.or(Some(0)))
+        // Any change may hide an eviction, because the count can be reset. A later policy brings no
+        // lock back, so it ends no guard that a rise or a stored date has started.
+        let has_risen = before.is_some() && count > before;
+        let has_changed = count != before.or(Some(0));
+        has_risen || (has_changed && (self.is_possible || is_marked))
     }
 
     /// Returns when to ask even without an attempt. Otherwise the next one would find an old eviction,
@@ -66,9 +67,16 @@ impl Quarantine {
         &mut self,
         address: &Address,
         greeting: &Greeting,
-        history: &History,
+        is_new_process: bool,
         now: Instant,
     ) {
+        // Each process counts from zero. A comparison with another's count would invent an eviction
+        // if the two differ, and miss one if they are equal.
+        let is_first = self.evictions.count.is_none();
+        if is_new_process {
+            self.evictions.count = None;
+        }
+
         let counting = greeting
             .info
             .as_ref()
@@ -79,21 +87,21 @@ impl Quarantine {
             return;
         };
 
-        let is_first = self.evictions.count.is_none();
         self.evictions.on_policy(info, now);
-        if self.evictions.on_count(info, !history.has_new_run_id) {
-            // A count that has returned to zero needs no key, and is not undated for lack of one.
-            let was_reset = info.evicted_keys == Some(0);
+        if self.evictions.on_count(info, greeting.has_eviction_mark) {
+            // An eviction is undated only if new clients would count again for lack of its key.
+            let needs_key = info.evicted_keys != Some(0)
+                && (self.evictions.is_possible || greeting.has_eviction_mark);
             let age = greeting
                 .evicted_ago
-                .or_else(|| was_reset.then_some(Duration::ZERO));
+                .or_else(|| (!needs_key).then_some(Duration::ZERO));
             self.record(Cause::Eviction, Incident::new(age, is_first, now));
         }
     }
 
     /// Learns from the `stats` section of `INFO`. Returns whether that has shown an eviction.
     pub(crate) fn on_eviction_count(&mut self, info: &Info, now: Instant) -> bool {
-        let has_evicted = self.evictions.on_count(info, true);
+        let has_evicted = self.evictions.on_count(info, false);
         if has_evicted {
             self.record(Cause::Eviction, Incident::seen(Date::at(now)));
         }

@@ -4,8 +4,9 @@ use super::date::{Date, least_uptime};
 use super::{Cause, Incident, Quarantine, Setting};
 use crate::address::Address;
 use crate::config::Config;
-use crate::node::handshake::Greeting;
 use crate::time::Instant;
+use crate::wire::greeting::Greeting;
+use crate::wire::handshake::Info;
 use alloc::string::String;
 use core::ops::Range;
 use core::time::Duration;
@@ -51,10 +52,6 @@ impl Quarantine {
     ) -> bool {
         let setting = Setting::of(config, address);
         let is_first = self.setting.replace(setting).is_none();
-        self.read_evictions(address, greeting, history, now);
-        if matches!(setting, Setting::Off) {
-            return false;
-        }
 
         let uptime = greeting.info.as_ref().and_then(|info| info.uptime_secs);
         let started = uptime.map(|secs| Date {
@@ -69,6 +66,11 @@ impl Quarantine {
             .is_some_and(|(old, new)| old.after(new).max(new.after(old)) > START_TOLERANCE);
         let is_new_process =
             history.has_new_run_id || (greeting.run_id().is_none() && has_other_start);
+
+        self.read_evictions(address, greeting, is_new_process, now);
+        if matches!(setting, Setting::Off) {
+            return false;
+        }
 
         let previous = history.was_ready.as_ref().filter(|_| is_new_process);
         let start = started.unwrap_or_else(|| Date::at(now));
@@ -129,7 +131,7 @@ impl Quarantine {
             is_found: is_first,
             is_undated: started.is_none(),
         });
-        let has_loaded = greeting.info.as_ref().is_some_and(|it| it.has_loaded_keys);
+        let has_loaded = greeting.info.as_ref().is_some_and(Info::has_loaded_data);
 
         *self.incident(Cause::Start) = start;
         *self.incident(Cause::Reload) = start.filter(|_| has_loaded);

@@ -9,13 +9,11 @@
 //! | --- | --- |
 //! | [`evidence`] | Which incidents does a handshake show? |
 //! | [`evictions`] | Has the server evicted keys since then? |
-//! | [`mark`] | How long ago has another client first seen an incident? |
 //! | [`wait`] | When can a quorum vote, and does an acquire wait for that? |
 
 pub(crate) mod date;
 pub(crate) mod evictions;
 pub(crate) mod evidence;
-pub(crate) mod mark;
 pub(crate) mod wait;
 
 use crate::address::Address;
@@ -35,7 +33,7 @@ pub const MIN_AGE: Duration = Duration::from_secs(10);
 /// Why a server may lack locks. Of two quarantines that end together, the later variant is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// Its process has loaded keys, and so has certainly restarted.
+    /// Its process has loaded data, and so has certainly restarted.
     Reload,
     /// Its process has started, perhaps for the first time.
     Start,

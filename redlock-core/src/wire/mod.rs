@@ -11,6 +11,7 @@ pub mod command;
 pub mod decode;
 pub(crate) mod error;
 pub mod frame;
+pub(crate) mod greeting;
 pub mod handshake;
 pub mod push;
 pub mod reply;

@@ -16,9 +16,10 @@ const DELIFEQ: Form = Form::Delete(DeleteForm::Delifeq);
 const RELEASE: Form = Form::Delete(DeleteForm::Script);
 const RELEASE_ALL: Form = Form::DeleteAll(3);
 const FENCED: Form = Form::FencedSet(2);
-const ALL: [Form; 18] = [
+const ALL: [Form; 19] = [
     SET,
     Form::FirstSet(ExtendForm::Script),
+    Form::RenewableSet,
     SET_ALL,
     IFEQ,
     EXTEND,

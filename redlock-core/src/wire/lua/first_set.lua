@@ -1,10 +1,11 @@
--- Acquires one key like `SET NX PX`, after checking that the ACL user could release it again.
+-- Acquires one key like `SET NX PX`, after checking that the ACL user could release and extend it.
 -- Only `SET NX` grants the lock, so this is safe on servers that do not run scripts atomically.
 --
 -- KEYS[1]   lock key
 -- ARGV[1]   lock value
 -- ARGV[2]   TTL in milliseconds
--- ARGV[3]   present if the user must also be allowed to extend by script
+-- ARGV[3]   present if the user must be allowed to extend by script
+-- ARGV[4]   present if the user need not be allowed to release by script
 --
 -- Reply: 1 if the key was set, 0 if it exists. The server's ACL error if a permission is missing,
 -- and an `unknown command` error if a command is disabled.
@@ -37,7 +38,7 @@ if value or err then
   return err or 0
 end
 
-return require_command('del', KEYS[1])
+return not ARGV[4] and require_command('del', KEYS[1])
   or ARGV[3] and require_command('pexpire', KEYS[1], ARGV[2])
   or redis.call('set', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) and 1
   or 0

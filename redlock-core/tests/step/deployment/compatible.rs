@@ -54,7 +54,7 @@ fn expired_session_does_not_fail_the_acquire() {
     let client = net.connect("redis://:token@s0");
     net.run(2_000);
     net.server(0, |server, _| {
-        server.fail_next("set", "NOAUTH Authentication required.")
+        server.fail_next("eval", "NOAUTH Authentication required.")
     });
     net.lock(client, "a").unwrap();
     assert_eq!(

@@ -79,10 +79,11 @@ fn new_credentials_clear_the_recorded_acl_denials() {
         let (mut net, client) = with_users(&[&ALL, denied].concat());
         let holder = net.connect("s0");
         let lock = net.lock(holder, "a").unwrap();
-        let own = net.lock(client, "b").unwrap();
+        net.start(client, "b", AcquireRequest::no_renewal);
+        let own = net.acquired(client).unwrap();
         net.world.release(client, own).unwrap();
 
-        net.start(client, "a", |request| request.wait(ms(300)));
+        net.start(client, "a", |request| request.wait(ms(300)).no_renewal());
         net.run(100);
         let has_queue = |net: &mut Deployment| {
             net.server(0, |server, now| {

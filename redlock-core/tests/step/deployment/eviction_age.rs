@@ -6,6 +6,7 @@ use crate::harness::{granted, result_within};
 use redlock_core::NodeId;
 use redlock_core::error::{NodeFault, NodeOutcome};
 use redlock_core::status::NodeState;
+use redlock_sim::Memory;
 use redlock_test::assert_contains;
 use std::assert_matches;
 
@@ -136,6 +137,129 @@ fn r37_eviction_counts_although_the_policy_has_changed_since() {
     net.server(0, |server, _| server.set_evicting(false));
 
     net.run(2_000);
+    assert_evicted(&net.lock(client, NAME).unwrap_err());
+}
+
+/// The refusal advises `noeviction`, which brings no lock back.
+#[test]
+fn r37_stored_date_counts_although_the_policy_has_changed_since() {
+    for (mut net, url) in deployments() {
+        evict(&mut net);
+        let first = net.connect(url);
+        net.world.crash_client(first);
+        net.server(0, |server, _| server.set_evicting(false));
+
+        net.run(55_000);
+        let early = net.connect(url);
+        assert_evicted(&lock_for_a_minute(&mut net, early).unwrap_err());
+
+        net.run(12_000);
+        let later = net.connect(url);
+        lock_for_a_minute(&mut net, later).unwrap();
+    }
+}
+
+/// A cache goes on evicting until its operator has changed the policy.
+#[test]
+fn r37_date_of_an_earlier_count_is_replaced_although_the_policy_has_changed_since() {
+    let mut net = evicting(Deployment::one_server());
+    evict(&mut net);
+    let first = net.connect("s0");
+    net.world.crash_client(first);
+    net.run(60_000);
+
+    net.server(0, |server, now| {
+        server.put(b"cached", b"value", Some(ms(60_000)), now);
+        assert_eq!(server.evict_some(now, |key| key != KEY), 1);
+        server.set_evicting(false);
+    });
+    let early = net.connect("s0");
+    assert_evicted(&net.lock_job(early, NAME).unwrap_err());
+
+    net.run(12_000);
+    let later = net.connect("s0");
+    net.lock_job(later, NAME).unwrap();
+}
+
+#[test]
+fn r37_server_that_cannot_evict_needs_no_guard_without_a_readable_date() {
+    for denied in [None, Some("GET"), Some("PTTL")] {
+        let mut net = evicting(Deployment::one_server());
+        evict(&mut net);
+        let first = net.connect("s0");
+        net.world.crash_client(first);
+        net.server(0, |server, _| server.set_evicting(false));
+        match denied {
+            Some(command) => net.deny(&format!("{command} *:evicted:redlock-promoted")),
+            None => assert!(net.server(0, |server, now| server.remove(KEY, now))),
+        }
+
+        // The first client must not store a date for the second.
+        for name in ["first", "second"] {
+            let client = net.connect("s0");
+            net.lock_job(client, name).unwrap();
+        }
+    }
+}
+
+#[test]
+fn r37_eviction_between_two_connections_counts_although_the_policy_has_changed_since() {
+    let mut net = evicting(Deployment::one_server());
+    let client = net.connect("s0");
+    net.run(2_000);
+    evict(&mut net);
+    net.server(0, |server, _| {
+        server.set_evicting(false);
+        server.kill_sessions();
+    });
+
+    net.run(1_000);
+    assert_evicted(&net.lock(client, NAME).unwrap_err());
+}
+
+/// Returns a client of a durable server that has evicted one key ten minutes ago.
+fn client_after_old_eviction() -> (Deployment, usize) {
+    let mut net = evicting(Deployment::one_server());
+    evict(&mut net);
+    let client = net.connect("redis://s0?durable=true");
+    net.run(600_000);
+    (net, client)
+}
+
+#[test]
+fn r37_restart_after_an_old_eviction_is_no_eviction() {
+    let (mut net, client) = client_after_old_eviction();
+    net.server(0, |server, now| server.restart(Memory::Keep, now));
+
+    net.run(1_000);
+    lock_for_a_minute(&mut net, client).unwrap();
+}
+
+#[test]
+fn r37_failover_after_an_old_eviction_is_no_eviction() {
+    let mut net = evicting(Deployment::group());
+    net.server(1, |server, _| server.set_evicting(true));
+    evict(&mut net);
+    let client = net.connect(GROUP);
+    net.run(600_000);
+
+    guard::crash_group_primary(&mut net);
+    net.run(12_000);
+    net.start(client, NAME, |it| {
+        it.at_least(ms(60_000)).max_hold(Duration::MAX)
+    });
+    net.acquired(client).unwrap();
+}
+
+#[test]
+fn r37_equal_count_of_another_process_is_an_eviction() {
+    let (mut net, client) = client_after_old_eviction();
+    net.server(0, |server, now| {
+        server.restart(Memory::Keep, now);
+        assert_eq!(server.evict(now), 1);
+    });
+
+    net.run(1_000);
     assert_evicted(&net.lock(client, NAME).unwrap_err());
 }
 
@@ -281,4 +405,20 @@ fn r37_moving_slots_keeps_the_date_and_adds_no_key() {
         .iter()
         .filter(|key| key.ends_with(b":redlock-promoted"));
     assert_eq!(marks.count(), 1);
+}
+
+#[test]
+fn r37_running_client_dates_an_eviction_by_the_current_slot_map() {
+    let mut net = evicting(Deployment::cluster());
+    net.connect("s1");
+
+    // Server 0 gets the slot for which new clients will name the key.
+    let shard_of = |slot: usize| if slot < 9_000 { 0 } else { slot * 3 / 16_384 };
+    net.perform(Step::AssignSlots((0..16_384).map(shard_of).collect()));
+    net.run(11_000);
+    evict(&mut net);
+    net.run(22_000);
+
+    let new = net.connect("s1");
+    net.lock_job(new, NAME).unwrap();
 }
