@@ -74,7 +74,8 @@ impl Oracle {
         let asks_for_policy = sections.contains(&b"memory".as_slice());
         let is_alone =
             sections.len() == commands.len() && !self.may_hold_back_attempt(client, connection);
-        let may_evict = world.servers()[server_of(world, client, connection)?].may_evict();
+        let may_evict = world.servers()[server_of(world, client, connection)?].may_evict()
+            || self.may_know_former_policy(client, connection);
         if !may_evict && (is_alone || !asks_for_policy) {
             return Some("INFO to a server that cannot evict");
         }
@@ -90,6 +91,14 @@ impl Oracle {
             .insert(connection, now)?;
         let is_early = now.saturating_duration_since(previous) + LATE_OBSERVATION < POLICY_INTERVAL;
         is_early.then_some("an early request for the eviction policy")
+    }
+
+    /// Returns whether a connection has not asked for the policy since the servers stopped evicting.
+    fn may_know_former_policy(&self, client: usize, connection: ConnectionId) -> bool {
+        let asked_at = self.clients[client].policy_requests.get(&connection);
+        self.facts.policy_ended_at.is_some_and(|ended_at| {
+            asked_at.is_none_or(|at| *at <= ended_at.saturating_add(LATE_OBSERVATION))
+        })
     }
 
     /// Returns whether an attempt can be waiting for a cluster's redirects to end.

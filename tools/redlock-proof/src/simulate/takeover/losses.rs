@@ -1,5 +1,6 @@
 //! The ways in which the servers lose the holder's lock.
 
+use super::rivals::{FIRST_ATTEMPT, NOTICE};
 use super::{HOLDER, NAMES, Run};
 use crate::simulate::oracle::Victims;
 use crate::simulate::site::{CUT_OFF_WRITES, POLICY_INTERVAL, endpoint, guard_time};
@@ -131,6 +132,48 @@ impl Run<'_> {
         // A client that has not used the lock's shard or the new policy needs an attempt to notice it.
         self.start_bystander(HOLDER, None, Duration::ZERO);
         self.pass(POLICY_INTERVAL + guard_time(self.lease.max(self.at_least), false));
+
+        // The new process can reach the same count with the eviction of the lock.
+        if self.dice.chance(40) {
+            self.count("takeover: restart after an earlier eviction");
+            self.restart_primaries();
+            self.pass(NOTICE + self.site.longest_guard(&self.world, self.lease));
+        }
+    }
+
+    /// Restarts the lock's primary on every node, with all its data.
+    pub(super) fn restart_primaries(&mut self) {
+        let key = self.site.key(NAMES[0].as_bytes());
+        for node in 0..self.site.len() {
+            let primary = self.site.primaries(&self.world, node, &key)[0];
+            self.world
+                .with_server(primary, |server, now| server.restart(Memory::Keep, now));
+        }
+    }
+
+    /// Sometimes follows the advice of a client that the eviction has refused.
+    fn end_policy_within_guard(&mut self) -> Option<()> {
+        // Without a stored date, a server that cannot evict has no guard.
+        if self.denies_dates || !self.dice.chance(40) {
+            return Some(());
+        }
+
+        let witness = self.add_client()?;
+        self.pass(FIRST_ATTEMPT);
+        self.end_client(witness);
+        if self.dice.chance(30) {
+            self.evict(Victims::OtherData);
+        }
+
+        self.count("takeover: policy ended within the guard");
+        self.end_policy();
+        Some(())
+    }
+
+    /// Sets `noeviction` on all servers.
+    pub(super) fn end_policy(&mut self) {
+        self.site.forbid_evictions(&mut self.world);
+        self.oracle.facts.policy_ended_at = Some(self.world.now());
     }
 
     pub(super) fn deny_dates(&mut self) {
@@ -157,6 +200,7 @@ impl Run<'_> {
                 self.count("takeover: eviction");
                 let victims = self.dice.pick(&[Victims::All, Victims::AllButTheDate]);
                 self.evict(victims);
+                self.end_policy_within_guard()?;
             }
             Loss::ForcedFailover => {
                 for node in 0..self.site.len() {

@@ -1,8 +1,10 @@
 //! Clients with the default settings, on servers that [lose a held lock](losses).
 //!
 //! No [rival](rivals) may get the lock before a deadline that its holder has reported, even if the
-//! holder has reported the loss since (R25, R37). Each run ends with an [old eviction](old_evictions).
+//! holder has reported the loss since (R25, R37). Each run goes on with an
+//! [old eviction](old_evictions), and some end with a [crowd](crowds).
 
+mod crowds;
 mod losses;
 mod old_evictions;
 mod rivals;
@@ -213,7 +215,8 @@ impl Run<'_> {
             return Some(());
         }
         self.check_settled_server()?;
-        self.check_old_eviction()
+        self.check_old_eviction()?;
+        self.check_crowd()
     }
 
     fn add_client(&mut self) -> Option<usize> {

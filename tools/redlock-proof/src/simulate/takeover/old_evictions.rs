@@ -1,14 +1,14 @@
 //! An old event refuses no lock, once a client has seen it and its guard has ended (R25, R37).
 //!
 //! The earlier clients end first, so that only one *witness* can date the eviction: an idle client,
-//! or one that connects later.
+//! or one that connects later. Neither a change of the policy nor a restart then starts the guard again.
 
-use super::rivals::FIRST_ATTEMPT;
+use super::rivals::{FIRST_ATTEMPT, NOTICE};
 use super::{LONG_AT_LEAST, Run};
 use crate::simulate::oracle::Victims;
-use crate::simulate::site::{MIN_GUARD, POLICY_INTERVAL, guard_time};
+use crate::simulate::site::{EVICTION_DATE, MIN_GUARD, POLICY_INTERVAL, guard_time};
 use crate::simulate::{Breakage, Rule};
-use redlock_core::{Config, NodeId};
+use redlock_core::{AcquireRequest, Config, NodeId, OperationId};
 use std::time::Duration;
 
 /// How often a run looks whether what it waits for has happened.
@@ -48,7 +48,50 @@ impl Run<'_> {
         } else {
             "eviction: dated"
         });
-        self.check_new_client().map(drop)
+        self.check_new_client()?;
+
+        match (self.dice.below(100), idle) {
+            (0..30, _) => self.check_end_of_policy(),
+            (30..70, Some(client)) => self.check_restart(client),
+            _ => Some(()),
+        }
+    }
+
+    /// Checks that servers which no longer evict grant a lock at once, with or without a date.
+    fn check_end_of_policy(&mut self) -> Option<()> {
+        self.end_policy();
+        if self.denies_dates || self.dice.chance(50) {
+            self.count("eviction: policy ended without a date");
+            self.site.with_data_servers(&mut self.world, |server, now| {
+                for key in server.keys(now) {
+                    if key.ends_with(EVICTION_DATE.as_bytes()) {
+                        server.remove(&key, now);
+                    }
+                }
+            });
+        } else {
+            self.count("eviction: policy ended");
+        }
+
+        let client = self.add_client()?;
+        self.expect_grant(client, FIRST_ATTEMPT, MIN_GUARD, FIRST_ATTEMPT)
+    }
+
+    /// Checks that a running client takes no restart for an eviction, whose guard would outlast the
+    /// restart's for a job with a long `at_least`.
+    fn check_restart(&mut self, client: usize) -> Option<()> {
+        self.count("eviction: restart afterwards");
+        self.pass(guard_time(LONG_AT_LEAST, false));
+        self.restart_primaries();
+        self.pass(NOTICE + self.site.longest_guard(&self.world, MIN_GUARD));
+
+        let entropy = self.world.entropy();
+        let request = AcquireRequest::new("{a}job", entropy)
+            .at_least(LONG_AT_LEAST)
+            .wait(FIRST_ATTEMPT);
+        let operation = self.acquire(client, request, entropy)?;
+        self.bystanders.insert((client, operation));
+        self.expect_result(client, operation, FIRST_ATTEMPT)
     }
 
     /// Checks that a new client gets a free lock at once. If it cannot date an eviction, its wait
@@ -115,7 +158,18 @@ impl Run<'_> {
         at_least: Duration,
         limit: Duration,
     ) -> Option<()> {
-        let bystander = (client, self.start_bystander(client, Some(wait), at_least)?);
+        let operation = self.start_bystander(client, Some(wait), at_least)?;
+        self.expect_result(client, operation, limit)
+    }
+
+    /// Checks that a bystander gets its lock within `limit`.
+    fn expect_result(
+        &mut self,
+        client: usize,
+        operation: OperationId,
+        limit: Duration,
+    ) -> Option<()> {
+        let bystander = (client, operation);
         let is_granted = self.pass_until(limit, |run| !run.bystanders.contains(&bystander));
         if !self.oracle.violations.may_continue() {
             return None;
@@ -163,7 +217,7 @@ impl Run<'_> {
     }
 
     /// Passes up to `limit`, and returns whether the condition has become true.
-    fn pass_until(&mut self, limit: Duration, is_met: impl Fn(&Self) -> bool) -> bool {
+    pub(super) fn pass_until(&mut self, limit: Duration, is_met: impl Fn(&Self) -> bool) -> bool {
         let end = self.world.now().saturating_add(limit);
         while !is_met(self) && self.world.now() < end {
             self.pass(POLL_INTERVAL);
@@ -171,7 +225,7 @@ impl Run<'_> {
         is_met(self)
     }
 
-    fn end_client(&mut self, client: usize) {
+    pub(super) fn end_client(&mut self, client: usize) {
         self.world.crash_client(client);
         self.oracle.crashed(client);
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// The longest time from a server's return until every client has seen it: two backoffs (R23), and
 /// a routine refresh of the slot map.
-const NOTICE: Duration = Duration::from_secs(16);
+pub(super) const NOTICE: Duration = Duration::from_secs(16);
 
 /// Longer than a run.
 const FOR_EVER: Duration = Duration::from_secs(600);

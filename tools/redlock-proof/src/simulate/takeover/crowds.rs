@@ -1,0 +1,53 @@
+//! Callers that wait for a semaphore during a guard each get one of its free slots (R25, R30).
+
+use super::Run;
+use super::rivals::NOTICE;
+use crate::simulate::Rule;
+use crate::simulate::oracle::Victims;
+use crate::simulate::site::MIN_GUARD;
+use redlock_core::{AcquireRequest, Instant};
+use std::time::Duration;
+
+/// On the slowest links, this is too short to pass the slots from one caller to the next.
+const WAIT: Duration = Duration::from_millis(500);
+
+impl Run<'_> {
+    /// Sometimes starts a guard, and then as many new clients as their semaphore has slots.
+    pub(super) fn check_crowd(&mut self) -> Option<()> {
+        if !self.dice.chance(30) {
+            return Some(());
+        }
+
+        self.count("takeover: semaphore after a guard");
+        for client in 0..self.oracle.clients() {
+            self.end_client(client);
+        }
+        if self.site.may_evict && self.dice.chance(50) {
+            self.evict(Victims::OtherData);
+        } else {
+            self.restart_primaries();
+        }
+
+        // Without the hash tag, only some of a cluster's slots are guarded.
+        let tag = self.dice.pick(&["{a}", ""]);
+        let count = self.dice.pick(&[3, 8, 12]);
+        let slots = Vec::from_iter((0..count).map(|slot| format!("{tag}slot{slot}")));
+        for _ in 0..count {
+            let client = self.add_client()?;
+            let entropy = self.world.entropy();
+            let request = AcquireRequest::all(slots.clone(), entropy).wait(WAIT);
+            let operation =
+                self.oracle
+                    .acquire_any(&mut self.world, client, request, entropy, Instant::MAX)?;
+            self.bystanders.insert((client, operation));
+        }
+
+        let limit = self.site.longest_guard(&self.world, MIN_GUARD) + NOTICE;
+        let is_served = self.pass_until(limit, |run| run.bystanders.is_empty());
+        if !is_served && self.oracle.violations.may_continue() {
+            let text = format!("{:?} got no slot after a guard", self.bystanders);
+            self.oracle.violations.add(Rule::Availability, text);
+        }
+        Some(())
+    }
+}
