@@ -4,6 +4,7 @@ use super::eviction::{NAME, evict, evicting};
 use super::*;
 use crate::harness::{granted, result_within};
 use redlock_sim::{Link, Memory};
+use redlock_test::assert_contains;
 
 const CALLERS: usize = 24;
 
@@ -112,4 +113,65 @@ fn r30_wait_that_ends_within_a_guard_reports_an_outage_in_time() {
 
     let error = result_within(&mut net.world, client, 3_100).unwrap_err();
     assert!(error.is_no_quorum(), "{error}");
+}
+
+#[test]
+fn r30_parked_callers_each_get_a_free_slot_after_a_guard() {
+    const CROWD: usize = 50;
+    let mut net = Deployment::one_server();
+    restart(&mut net, 0);
+    let client = net.connect("s0");
+    for _ in 0..CROWD {
+        wait_for_slot(&mut net, client, &slots(CROWD), 500);
+    }
+
+    net.run(13_000);
+    let is_grant = |event: &Event| matches!(event, Event::Acquired { .. });
+    assert_eq!(
+        net.events(client).into_iter().filter(is_grant).count(),
+        CROWD
+    );
+}
+
+#[test]
+fn r30_caller_gets_a_slot_that_is_freed_while_another_is_guarded() {
+    let mut net = evicting(Deployment::cluster());
+    let holder = net.connect("s1");
+    let held = net.lock(holder, "a").unwrap();
+    let client = net.connect("s1");
+    evict(&mut net);
+
+    wait_for_slot(&mut net, client, &[NAME.into(), "a".into()], 60_000);
+    net.run(1_000);
+    net.release(holder, held);
+    granted(&mut net.world, client, 100);
+}
+
+#[test]
+fn r30_error_that_waiting_cannot_cure_ends_a_wait_within_a_guard() {
+    let mut net = evicting(Deployment::one_server());
+    let client = net.connect("s0");
+    evict(&mut net);
+    wait_for_slot(&mut net, client, &slots(8), 60_000);
+    net.run(1_000);
+
+    net.refuse("HELLO", "WRONGPASS invalid username-password pair");
+    net.server(0, |server, _| server.kill_sessions());
+    let error = result_within(&mut net.world, client, 5_000).unwrap_err();
+    assert_contains!(error, "WRONGPASS");
+}
+
+#[test]
+fn r30_limited_attempts_in_a_guard_take_as_long_as_for_one_lock() {
+    let mut net = evicting(Deployment::one_server());
+    let config = Config::builder()
+        .node("s0")
+        .retry_delay(ms(1_000), ms(1_000));
+    let client = net.connect_with(config).unwrap();
+    evict(&mut net);
+
+    let request = AcquireRequest::all(slots(8), net.world.entropy());
+    let request = request.attempts(3).wait(ms(60_000));
+    net.client(client, |client, now| client.acquire_any(request, now));
+    result_within(&mut net.world, client, 2_500).unwrap_err();
 }
