@@ -32,11 +32,14 @@ const CONTESTANTS: &[(&str, &[Workload])] = &[
     (label::TOKIO_DROPPING, &[Throughput]),
     (label::HOLD_MULTI, &[Throughput]),
     (label::ASYNC_STD, ALL),
+    (label::SMOL, UNCONTENDED),
     (label::MINIMAL_CURRENT, ALL),
     (label::MINIMAL_MULTI, UNCONTENDED),
     (label::MINIMAL_SYNC, UNCONTENDED),
     (label::RSLOCK_CURRENT, ALL),
     (label::RSLOCK_MULTI, UNCONTENDED),
+    (label::RSLOCK_ASYNC_STD, UNCONTENDED),
+    (label::RSLOCK_SMOL, UNCONTENDED),
     #[cfg(feature = "coordinators")]
     (label::ETCD, UNCONTENDED),
     #[cfg(feature = "coordinators")]

@@ -38,7 +38,14 @@ pub(crate) type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 pub(crate) trait Tasks: Copy + Send + Sync + 'static {
     fn spawn<T: Send + 'static>(self, task: impl Future<Output = T> + Send + 'static) -> Boxed<T>;
-    fn sleep(self, span: Duration) -> Boxed<()>;
+
+    /// Uses smol's timer. Tokio's fires up to 1 ms late, which would double a critical section of
+    /// 1 ms.
+    fn sleep(self, span: Duration) -> Boxed<()> {
+        Box::pin(async move {
+            smol::Timer::after(span).await;
+        })
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -48,14 +55,6 @@ impl Tasks for Tokio {
     fn spawn<T: Send + 'static>(self, task: impl Future<Output = T> + Send + 'static) -> Boxed<T> {
         let task = tokio::spawn(task);
         Box::pin(async { task.await.expect("a task panicked") })
-    }
-
-    /// Uses smol's timer. Tokio's fires up to 1 ms late, which would double a critical section of
-    /// 1 ms.
-    fn sleep(self, span: Duration) -> Boxed<()> {
-        Box::pin(async move {
-            smol::Timer::after(span).await;
-        })
     }
 }
 
@@ -67,11 +66,15 @@ impl Tasks for AsyncStd {
     fn spawn<T: Send + 'static>(self, task: impl Future<Output = T> + Send + 'static) -> Boxed<T> {
         Box::pin(async_std::task::spawn(task))
     }
+}
 
-    fn sleep(self, span: Duration) -> Boxed<()> {
-        Box::pin(async move {
-            smol::Timer::after(span).await;
-        })
+/// smol's global executor, which has one thread.
+#[derive(Clone, Copy)]
+pub(crate) struct Smol;
+
+impl Tasks for Smol {
+    fn spawn<T: Send + 'static>(self, task: impl Future<Output = T> + Send + 'static) -> Boxed<T> {
+        Box::pin(smol::spawn(task))
     }
 }
 

@@ -1,7 +1,7 @@
 //! The process in which one implementation runs one workload.
 
 use crate::floor::Floor;
-use crate::locker::{self, AsyncStd, Locker, Tasks, Threads, Tokio};
+use crate::locker::{self, AsyncStd, Locker, Smol, Tasks, Threads, Tokio};
 use crate::measure::Figures;
 use crate::options::Workload;
 use crate::partner::{Partner, send_figures, wait_for_start};
@@ -68,6 +68,7 @@ pub(crate) fn part(role: Role, args: &[String]) -> Result<(), Box<dyn Error>> {
         label::ASYNC_STD => {
             async_std::task::block_on(run::<redlock_async_std::Redlock>(AsyncStd, job))
         }
+        label::SMOL => smol::future::block_on(run::<redlock_async_std::Redlock>(Smol, job)),
         label::TOKIO_CURRENT | label::HOLD_CURRENT => {
             current()?.block_on(run::<redlock_tokio::Redlock>(Tokio, job))
         }
@@ -79,6 +80,9 @@ pub(crate) fn part(role: Role, args: &[String]) -> Result<(), Box<dyn Error>> {
         label::MINIMAL_SYNC => smol::block_on(run::<threaded::Threaded>(Threads, job)),
         label::RSLOCK_CURRENT => current()?.block_on(run::<peers::Rslock>(Tokio, job)),
         label::RSLOCK_MULTI => multi()?.block_on(run::<peers::Rslock>(Tokio, job)),
+        // Outside a Tokio runtime, the `redis` crate uses smol's sockets and executor.
+        label::RSLOCK_ASYNC_STD => async_std::task::block_on(run::<peers::Rslock>(AsyncStd, job)),
+        label::RSLOCK_SMOL => smol::future::block_on(run::<peers::Rslock>(Smol, job)),
         #[cfg(feature = "coordinators")]
         label::ETCD => current()?.block_on(run::<crate::coordinators::clients::Etcd>(Tokio, job)),
         #[cfg(feature = "coordinators")]

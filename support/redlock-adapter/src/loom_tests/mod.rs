@@ -4,6 +4,7 @@
 //! The test node and clock also use loom's primitives, because loom reorders only the accesses that
 //! it sees. A lost wake-up is reported as a deadlock.
 
+mod caller_turns;
 mod cell;
 mod driver;
 mod handover;
