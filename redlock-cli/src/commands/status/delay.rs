@@ -47,9 +47,7 @@ pub(super) fn caveat(state: &LockState, found: &[NodeResult<KeyReport>]) -> Stri
             )
         }
         // A quorum of nodes was read, or the lock would not be free.
-        None => {
-            "; lock clients refuse a server that denies INFO, unless its URL has guard=off".into()
-        }
+        None => "; lock clients refuse a server that denies INFO, so grant +info".into(),
     }
 }
 
