@@ -19,7 +19,7 @@ struct Lines;
 impl io::Write for Lines {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let line = String::from_utf8_lossy(bytes);
-        if line.contains("`other`") {
+        if line.contains("other") {
             LOG.lock().unwrap().push(line.into_owned());
         }
         Ok(bytes.len())
