@@ -13,8 +13,7 @@ pub(crate) const ASYNC_STD: &str = "redlock-async-std, async-std";
 pub(crate) const SMOL: &str = "redlock-async-std, smol";
 pub(crate) const MINIMAL_CURRENT: &str = "Minimal lock on the `redis` crate, current-thread";
 pub(crate) const MINIMAL_MULTI: &str = "Minimal lock on the `redis` crate, multi-thread";
-pub(crate) const MINIMAL_SYNC: &str =
-    "Minimal lock on the `redis` crate, one connection per thread";
+pub(crate) const MINIMAL_SYNC: &str = "Minimal lock on `redis`, one connection per thread";
 pub(crate) const RSLOCK_CURRENT: &str = "`rslock` 0.10, current-thread";
 pub(crate) const RSLOCK_MULTI: &str = "`rslock` 0.10, multi-thread";
 pub(crate) const RSLOCK_ASYNC_STD: &str = "`rslock` 0.10, async-std";
