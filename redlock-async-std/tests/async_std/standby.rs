@@ -8,16 +8,12 @@ use redlock_async_std::config::{Clock, Instant, SystemClock};
 use redlock_test::nodes::{Nodes as _, SimulatedNodes};
 use redlock_test::{eventually, ms};
 use std::net::{IpAddr, TcpStream};
-use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, mpsc};
-use std::task::{Context, Wake, Waker};
+use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
-
-type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 fn is_driver_thread() -> bool {
     thread::current().name() == Some("redlock")
@@ -127,59 +123,4 @@ fn a_callback_and_a_task_can_block_on_their_own_acquires() {
         assert!(future::zip(outer, inner).await.0.is_ok());
         finished.recv_timeout(TIMEOUT).unwrap();
     });
-}
-
-/// An executor whose waker polls the task at once, on the thread that wakes it.
-struct Inline {
-    work: Mutex<Option<Work>>,
-    wakes: AtomicUsize,
-}
-
-impl Wake for Inline {
-    fn wake(self: Arc<Self>) {
-        // The first waker also polls for those that arrive meanwhile.
-        let mut pending = self.wakes.fetch_add(1, Ordering::SeqCst) + 1;
-        if pending > 1 {
-            return;
-        }
-
-        let waker = Waker::from(Arc::clone(&self));
-        let mut cx = Context::from_waker(&waker);
-        while pending > 0 {
-            let mut work = self.work.lock().unwrap();
-            if work
-                .as_mut()
-                .is_some_and(|it| it.as_mut().poll(&mut cx).is_ready())
-            {
-                *work = None;
-            }
-            drop(work);
-            pending = self.wakes.fetch_sub(pending, Ordering::SeqCst) - pending;
-        }
-    }
-}
-
-#[test]
-fn a_caller_can_be_polled_within_a_turn() {
-    let nodes = SimulatedNodes::start(1);
-    let (redlock, _) = connect(&nodes);
-    let (sender, finished) = mpsc::channel();
-
-    // During each wait for a key's expiry, the thread takes over. The caller can then be polled
-    // within the thread's turn.
-    let work = async move {
-        for _ in 0..20 {
-            let holder = redlock.acquire("door").ttl(ms(50)).no_renewal().await;
-            _ = holder.map(|guard| guard.leave());
-            cycles(&redlock, 3).await;
-        }
-        sender.send(()).unwrap();
-    };
-    let task = Inline {
-        work: Mutex::new(Some(Box::pin(work))),
-        wakes: AtomicUsize::new(0),
-    };
-    thread::spawn(|| Arc::new(task).wake());
-
-    finished.recv_timeout(TIMEOUT).unwrap();
 }

@@ -4,6 +4,7 @@ use super::*;
 use crate::hub::after::After;
 use crate::hub::callers::Callers;
 use crate::task::caller_turns::share;
+use crate::test_util::operations;
 use redlock_core::OperationId;
 use std::future::poll_fn;
 
@@ -75,13 +76,6 @@ impl Model {
             }));
         })
     }
-}
-
-/// Returns an earlier and a later operation.
-fn operations() -> [OperationId; 2] {
-    let config = redlock_core::Config::builder().node("a").build().unwrap();
-    let mut client = redlock_core::Client::new(config, 0, Instant::ZERO);
-    [(); 2].map(|()| client.connect(ms(1_000), Instant::ZERO))
 }
 
 /// Polls a caller whose own result never comes.
