@@ -22,8 +22,11 @@ impl Oracle {
 
         let now = world.local_now(client);
         let grace_end = now.saturating_add(GRACE);
-        for (_, until) in known.pending.values_mut() {
-            *until = grace_end.max(*until);
+        for (operation, (_, until)) in &mut known.pending {
+            // An operation by token may have been paused in its first round.
+            let later_rounds = known.later_rounds.get(operation).copied();
+            let end = grace_end.saturating_add(later_rounds.unwrap_or_default());
+            *until = end.max(*until);
         }
 
         for (operation, acquiring) in &known.acquiring {
