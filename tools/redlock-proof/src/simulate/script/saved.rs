@@ -109,6 +109,25 @@ fn a_newcomer_may_take_the_key_while_the_waiters_rejoin() {
     assert!(overtakes);
 }
 
+/// Job 1 returns its reservations just as they reach a quorum, and rejoins behind job 2. Job 3 takes
+/// the key in between, and nobody tells it of the waiters.
+#[test]
+fn a_lock_may_be_idle_until_a_refresh_after_a_newcomer_has_taken_it_during_a_rejoin() {
+    let mut script = script(&[[5, 5, 5], [1, 10, 10], [1, 1, 1]]);
+    script.site.seed = 1;
+    script.jobs = vec![
+        job(0, at(0), 64),
+        job(1, at(1), 0),
+        job(0, at(5), 0),
+        job(2, at(95), 500),
+    ];
+
+    let timeline = timeline(&script);
+    assert!(is_granted_before(&timeline, 3, 2), "{timeline}");
+    let mut grants = timeline.lines().filter(|line| line.contains("Holding"));
+    assert!(grants.nth(2).unwrap().starts_with("3."), "{timeline}");
+}
+
 /// Another client joins the queue while the holder deletes its key. That entry refuses the reader.
 #[test]
 fn a_writer_may_pass_a_reader_of_its_client_that_has_not_joined() {

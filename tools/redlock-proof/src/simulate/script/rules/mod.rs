@@ -76,6 +76,7 @@ impl Run<'_> {
         self.check_exclusion(index);
         self.check_periods(index, deadline);
         self.check_order(index);
+        self.record_unknown_waiters(index);
         self.record_progress();
         self.count_winner();
         self.count_parked(index, "crowd: parked caller granted");
