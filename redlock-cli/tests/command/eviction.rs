@@ -48,7 +48,7 @@ fn an_eviction_is_an_outage_unless_the_server_shows_a_holder() {
         let refused = on(url, &format!("acquire {options}"));
         refused.assert_code(69);
         for words in [
-            "once no holder is working, move the locks to a separate server",
+            "once no holder is working, move all clients at once to a separate server",
             "noeviction if the server is no cache",
             "keeps evicting",
             "this one command with --wait 1",
