@@ -121,9 +121,14 @@ fn wait_left(plan: &Plan) -> Duration {
 fn window_for_guard(plan: &Plan, error: &AcquireError) -> Option<Retry> {
     let guard = delay::left_for_job(error)?;
 
+    // An explicit guard is as long as the whole period of `--keep-on-success`. A job that ran hours
+    // late would keep its lock into the next period, which would then be skipped.
+    let has_default_guard = plan.args.lock.restart_guard.is_none();
+    let period = plan.args.keep_on_success.filter(|_| has_default_guard);
+
     // After that time, the lock of a host that has run the job may have expired, and this one would
     // run it again.
-    let kept_for = plan.args.keep_on_success.unwrap_or(plan.args.at_least);
+    let kept_for = period.unwrap_or(plan.args.at_least);
     let covered = kept_for.saturating_sub(plan.elapsed());
     (guard < covered).then(|| Retry::start(guard.saturating_add(retry::WINDOW).min(covered)))
 }

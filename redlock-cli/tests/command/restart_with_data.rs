@@ -189,6 +189,15 @@ fn keep_on_success_waits_for_the_guard() {
     ended.assert_stdout("ran\n");
 }
 
+/// The node has been up for 12 s, so its guard ends within the period.
+#[test]
+fn keep_on_success_does_not_wait_for_an_explicit_guard() {
+    let fleet = Fleet::new();
+
+    let line = "run -qn --restart-guard 40s --keep-on-success 40s job -- true";
+    on(&fleet.url(0), line).assert_code(69);
+}
+
 #[test]
 fn extend_and_release_outlast_a_restart_unless_they_have_a_timeout() {
     const DOWNTIME: Duration = Duration::from_secs(12);
