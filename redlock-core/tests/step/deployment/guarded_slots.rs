@@ -5,6 +5,7 @@ use super::*;
 use crate::harness::{granted, result_within};
 use redlock_sim::{Link, Memory};
 use redlock_test::assert_contains;
+use std::assert_matches;
 
 const CALLERS: usize = 24;
 
@@ -20,6 +21,16 @@ fn slots(count: usize) -> Vec<String> {
 
 fn restart(net: &mut Deployment, server: usize) {
     net.server(server, |server, now| server.restart(Memory::Lose, now));
+}
+
+/// Lets time pass, and returns the causes that the client has reported for its wait.
+fn causes_within(net: &mut Deployment, client: usize, millis: u64) -> Vec<AcquireError> {
+    net.run(millis);
+    let cause = |event| match event {
+        Event::WaitCauseChanged { error, .. } => Some(error),
+        _ => None,
+    };
+    net.events(client).into_iter().filter_map(cause).collect()
 }
 
 /// Checks that as many new clients as there are slots each get one, with a wait of a few round trips.
@@ -69,19 +80,10 @@ fn r30_caller_reports_a_guard_as_the_cause_of_its_wait_and_then_the_holders() {
         }
     });
 
-    let mut causes_within = |millis| {
-        net.run(millis);
-        let causes = net
-            .events(client)
-            .into_iter()
-            .filter_map(|event| match event {
-                Event::WaitCauseChanged { error, .. } => Some(error),
-                _ => None,
-            });
-        Vec::from_iter(causes)
-    };
-    assert!(matches!(&causes_within(6_000)[..], [cause] if cause.is_no_quorum()));
-    assert!(matches!(&causes_within(6_000)[..], [cause] if cause.is_contended()));
+    let causes = causes_within(&mut net, client, 6_000);
+    assert_matches!(&causes[..], [cause] if cause.is_no_quorum());
+    let causes = causes_within(&mut net, client, 6_000);
+    assert_matches!(&causes[..], [cause] if cause.is_contended());
 }
 
 #[test]
@@ -145,6 +147,19 @@ fn r30_caller_gets_a_slot_that_is_freed_while_another_is_guarded() {
     net.run(1_000);
     net.release(holder, held);
     granted(&mut net.world, client, 100);
+}
+
+#[test]
+fn r30_caller_that_waits_for_a_busy_slot_reports_no_outage_for_a_guarded_one() {
+    let mut net = evicting(Deployment::cluster());
+    let holder = net.connect("s1");
+    net.lock(holder, "a").unwrap();
+    let client = net.connect("s1");
+    evict(&mut net);
+
+    wait_for_slot(&mut net, client, &[NAME.into(), "a".into()], 60_000);
+    assert_eq!(causes_within(&mut net, client, 10_000), []);
+    granted(&mut net.world, client, 2_000);
 }
 
 #[test]
