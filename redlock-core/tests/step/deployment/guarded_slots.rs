@@ -163,6 +163,23 @@ fn r30_caller_that_waits_for_a_busy_slot_reports_no_outage_for_a_guarded_one() {
 }
 
 #[test]
+fn r30_caller_waits_for_a_guarded_slot_if_the_other_is_denied() {
+    let mut net = evicting(Deployment::cluster());
+    let client = net.connect("s1");
+    evict(&mut net);
+    // This server owns the slot `a`.
+    net.server(2, |server, _| {
+        for command in ["set", "eval", "evalsha"] {
+            server.fail_always(command, "NOPERM No permissions to access a key");
+        }
+    });
+
+    wait_for_slot(&mut net, client, &[NAME.into(), "a".into()], 60_000);
+    granted(&mut net.world, client, 12_000);
+    assert!(net.pttl(NAME).is_some());
+}
+
+#[test]
 fn r30_error_that_waiting_cannot_cure_ends_a_wait_within_a_guard() {
     let mut net = evicting(Deployment::one_server());
     let client = net.connect("s0");
