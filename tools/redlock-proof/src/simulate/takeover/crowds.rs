@@ -6,6 +6,7 @@ use crate::simulate::Rule;
 use crate::simulate::oracle::Victims;
 use crate::simulate::site::MIN_GUARD;
 use redlock_core::{AcquireRequest, Instant};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// On the slowest links, this is too short to pass the slots from one caller to the next.
@@ -32,6 +33,7 @@ impl Run<'_> {
         let tag = self.dice.pick(&["{a}", ""]);
         let count = self.dice.pick(&[3, 8, 12]);
         let slots = Vec::from_iter((0..count).map(|slot| format!("{tag}slot{slot}")));
+        let is_staggered = self.has_staggered_guards(&slots);
         for _ in 0..count {
             let client = self.add_client()?;
             let entropy = self.world.entropy();
@@ -40,6 +42,9 @@ impl Run<'_> {
                 self.oracle
                     .acquire_any(&mut self.world, client, request, entropy, Instant::MAX)?;
             self.bystanders.insert((client, operation));
+            if is_staggered {
+                self.early_searches.insert((client, operation));
+            }
         }
 
         let limit = self.site.longest_guard(&self.world, MIN_GUARD) + NOTICE;
@@ -49,5 +54,17 @@ impl Run<'_> {
             self.oracle.violations.add(Rule::Availability, text);
         }
         Some(())
+    }
+
+    /// Returns whether the slots' guards can end at different times. Beside other nodes, a cluster's
+    /// unguarded shard completes a quorum sooner. The search then starts while the other slots are
+    /// still refused, and the wait can be over before it ends.
+    fn has_staggered_guards(&self, slots: &[String]) -> bool {
+        let is_spread = |node| {
+            let keys = slots.iter().map(|slot| self.site.key(slot.as_bytes()));
+            let primaries = keys.map(|key| self.site.primaries(&self.world, node, &key));
+            BTreeSet::from_iter(primaries).len() > 1
+        };
+        self.site.len() > 1 && (0..self.site.len()).any(is_spread)
     }
 }

@@ -72,6 +72,8 @@ struct Run<'a> {
     bystanders: BTreeSet<(usize, OperationId)>,
     /// Like `bystanders`, for those that a guard may refuse.
     refusable: BTreeSet<(usize, OperationId)>,
+    /// The callers of a semaphore that may end with an outage, but must not find it busy.
+    early_searches: BTreeSet<(usize, OperationId)>,
     rival_grants: usize,
 }
 
@@ -145,6 +147,7 @@ pub(super) fn run(
         quarantined: BTreeSet::new(),
         bystanders: BTreeSet::new(),
         refusable: BTreeSet::new(),
+        early_searches: BTreeSet::new(),
         rival_grants: 0,
     };
 
@@ -380,6 +383,10 @@ impl Run<'_> {
             } = event
             {
                 self.on_grant(client, operation, lock);
+            } else if let Event::AcquireFailed { operation, error } = event {
+                if error.is_no_quorum() && self.early_searches.contains(&(client, operation)) {
+                    self.bystanders.remove(&(client, operation));
+                }
             } else if let Event::NodeQuarantined { node, .. } = event {
                 self.quarantined.insert((client, node));
             } else if let Event::QuarantineOver { node } = event {
