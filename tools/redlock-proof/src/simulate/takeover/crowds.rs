@@ -34,6 +34,9 @@ impl Run<'_> {
         let count = self.dice.pick(&[3, 8, 12]);
         let slots = Vec::from_iter((0..count).map(|slot| format!("{tag}slot{slot}")));
         let is_staggered = self.has_staggered_guards(&slots);
+        for server in 0..self.world.servers().len() {
+            self.world.with_server(server, |it, _| it.keep_deleted());
+        }
         for _ in 0..count {
             let client = self.add_client()?;
             let entropy = self.world.entropy();
@@ -49,11 +52,31 @@ impl Run<'_> {
 
         let limit = self.site.longest_guard(&self.world, MIN_GUARD) + NOTICE;
         let is_served = self.pass_until(limit, |run| run.bystanders.is_empty());
-        if !is_served && self.oracle.violations.may_continue() {
+        let has_met_surplus =
+            self.bystanders.len() == 1 && slots.iter().any(|slot| self.is_free_surplus(slot));
+        if !is_served && !has_met_surplus && self.oracle.violations.may_continue() {
             let text = format!("{:?} got no slot after a guard", self.bystanders);
             self.oracle.violations.add(Rule::Availability, text);
         }
         Some(())
+    }
+
+    /// Returns whether a slot is free although a quorum has granted it. These callers release only a
+    /// second slot, as when the one that they await is granted during their search. The other searches
+    /// may have passed it by then.
+    fn is_free_surplus(&self, slot: &str) -> bool {
+        let key = self.site.key(slot.as_bytes());
+        let mut released = Vec::new();
+        for node in 0..self.site.len() {
+            let server = &self.world.servers()[self.site.primaries(&self.world, node, &key)[0]];
+            if server.value(&key, self.world.now()).is_some() {
+                return false;
+            }
+            released.extend(server.deleted().iter().filter(|(it, _)| *it == key));
+        }
+
+        let votes = |value| released.iter().filter(|it| *it == value).count();
+        released.iter().any(|it| votes(it) > self.site.len() / 2)
     }
 
     /// Returns whether the slots' guards can end at different times. Beside other nodes, a cluster's
