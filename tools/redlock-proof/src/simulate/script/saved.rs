@@ -336,6 +336,62 @@ fn a_node_with_a_failed_join_may_not_replace_a_faulty_one() {
     assert!(timeline.contains(" Lost {"), "{timeline}");
 }
 
+/// Job 2 has no queue on node 2, and takes the key there again with each rejoin.
+#[test]
+fn a_node_without_a_queue_may_not_replace_a_faulty_one_beside_a_waiter() {
+    let mut script = script(&[[3, 3, 3], [1, 2, 2], [3, 3, 3]]);
+    let failure = Fault::FailingScripts {
+        command: "pubsub",
+        error: "ERR injected",
+    };
+    script.site.has_short_timeouts = true;
+    script.ttl = millis(150);
+    script.jobs = vec![job(0, at(5), 0), job(1, at(8), 2_000), job(2, at(9), 0)];
+    let hang = Moment::after(1, Phase::Grant, millis(2));
+    script.faults = vec![
+        fault(failure, 2, at(0), FOR_EVER),
+        fault(Fault::Hung(Servers::All), 0, hang, millis(780)),
+    ];
+
+    let mut is_lost = false;
+    for hold in (0..300).step_by(10) {
+        script.jobs[0].hold = millis(hold);
+        is_lost |= timeline(&script).contains("client 1: Lost {");
+    }
+    assert!(is_lost);
+}
+
+/// Job 0 gets its lock just after a rejoin, and so keeps its queue entry on the distant node. Its
+/// keys vanish, job 3 gets the lock, and that job's release reserves the distant node for the entry.
+#[test]
+fn a_reservation_for_the_holders_queue_entry_may_hide_a_loss() {
+    let mut script = script(&[[5, 1, 1], [1, 1, 2], [1, 1, 1], [1, 1, 1]]);
+    script.jobs = vec![
+        job(0, at(0), 1_600),
+        job(1, at(0), 0),
+        job(1, Moment::after(1, Phase::Grant, Duration::ZERO), 0),
+        job(2, at(1_100), 200),
+        job(3, at(1_200), 0),
+    ];
+    let full = Fault::Erring(Servers::All, Condition::Oom);
+    script.faults = vec![
+        fault(full, 2, Moment::At(millis(800)), millis(1_000)),
+        fault(Fault::Vanish { key: 0 }, 0, at(1_000), Duration::ZERO),
+        fault(Fault::Vanish { key: 0 }, 1, at(1_000), Duration::ZERO),
+    ];
+
+    let mut is_hidden = false;
+    for hold in 0..30 {
+        script.jobs[2].hold = millis(hold);
+        let timeline = timeline(&script);
+        let is_release = |line: &&str| line.contains("client 0: Released");
+        let release = timeline.lines().find(is_release);
+        is_hidden |= is_granted_before(&timeline, 0, 3)
+            && release.is_some_and(|line| line.contains("outcome: Released"));
+    }
+    assert!(is_hidden);
+}
+
 /// Job 1 gives up before the refresh that would show its reservation, and just after that of job 2.
 #[test]
 fn each_lost_notification_may_cost_a_refresh_interval() {
